@@ -11,15 +11,17 @@ use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
 use dlog_oidc::SignOn;
 use dlog_security::AccessSettings;
+use dlog_security::acl::Acl;
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::oauth::TokenMessage;
 use dlog_security::session::Session;
 use dlog_security::{Identity, Rights, Secret};
 use dlog_view::Snapshot;
-use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
+use dlog_view::answers::{Ahead, Connected, Denial, DeniedRequests, Position};
 use dlog_view::events::Event;
 use dlog_view::history::{Merged, Span, Subject};
 use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
+use dlog_view::throttled::Throttled;
 use dlog_view::transactions::Transactions;
 use dlog_view::why::Explanation;
 
@@ -39,6 +41,12 @@ pub trait Node: Send + Sync + 'static {
     /// The numbers of partitions and of replicas that a new topic gets by default.
     fn topic_defaults(&self) -> Option<(i32, usize)> {
         None
+    }
+
+    /// Warnings about settings, ACLs and quotas that do not have the effect that they suggest.
+    #[doc(hidden)]
+    fn configuration_warnings(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Whether the port checks logins.
@@ -102,8 +110,17 @@ pub trait Node: Send + Sync + 'static {
     /// The clients of all nodes. Measuring their rates takes a second.
     fn clients(&self) -> Answer<'_, Connected>;
 
+    /// The clients that any node has throttled recently.
+    fn throttled(&self) -> Answer<'_, Throttled>;
+
     /// The requests that the ACLs denied on all nodes.
     fn denials(&self) -> Answer<'_, DeniedRequests>;
+
+    /// The denied requests that match a DENY, each with that ACL.
+    fn deny_rules(&self) -> Answer<'_, Vec<(Denial, Acl)>>;
+
+    /// Warnings about the ACLs for groups.
+    fn acl_warnings(&self) -> Vec<String>;
 
     /// The open transactions of the cluster.
     fn transactions(&self) -> Answer<'_, Transactions>;

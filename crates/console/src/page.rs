@@ -51,7 +51,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
 
 /// The answer of `/api/v1/signed-on` to a browser without a session.
 pub(crate) fn sign_on_failure(cause: &str) -> Response {
-    let cause = cause.replace('&', "&amp;").replace('<', "&lt;");
+    let cause = html_text(cause);
     let page = format!(
         r#"<!doctype html>
 <html lang="en">
@@ -76,6 +76,25 @@ pub(crate) fn sign_on_failure(cause: &str) -> Response {
     (StatusCode::BAD_REQUEST, headers, Html(page)).into_response()
 }
 
+/// Escapes text for HTML. Hidden characters get the symbols of `web/src/lib/visible.ts`, because this page runs no script.
+fn html_text(text: &str) -> String {
+    let escape = |letter: char| match letter {
+        '&' => "&amp;".to_owned(),
+        '<' => "&lt;".to_owned(),
+        '\0'..='\u{8}'
+        | '\u{b}'..='\u{1f}'
+        | '\u{7f}'..='\u{9f}'
+        | '\u{61c}'
+        | '\u{200b}'
+        | '\u{200e}'..='\u{200f}'
+        | '\u{2028}'..='\u{202e}'
+        | '\u{2060}'..='\u{206f}'
+        | '\u{feff}' => format!("⟨U+{:04X}⟩", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
 fn file(request: &HeaderMap, kind: &'static str, content: &'static [u8]) -> Response {
     let headers = [
         (header::CONTENT_TYPE, kind),
@@ -92,5 +111,18 @@ fn file(request: &HeaderMap, kind: &'static str, content: &'static [u8]) -> Resp
     match known.is_some_and(|tags| tags.contains(VERSION)) {
         true => (StatusCode::NOT_MODIFIED, headers, tag).into_response(),
         false => (headers, tag, content).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::html_text;
+
+    #[test]
+    fn the_cause_of_a_failed_sign_on_stays_text() {
+        assert_eq!(
+            html_text("<b>&\u{202e}gnp.exe\u{1b}\n\u{200d}"),
+            "&lt;b>&amp;⟨U+202E⟩gnp.exe⟨U+001B⟩\n\u{200d}"
+        );
     }
 }

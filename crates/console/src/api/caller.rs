@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use dlog_client::{Client, ClientError, Lease};
+use dlog_client::{Client, ClientError, Lease, Quota};
 use dlog_env::transfer::timeout;
 use dlog_metadata::{BrokerImage, TopicImage};
 use dlog_registry::Registry;
@@ -244,6 +244,12 @@ impl Caller {
             .await
     }
 
+    /// Rejects a request before it has any effect, while this quota throttles its user.
+    pub(super) fn check_quota(&self, quota: Quota) -> Result<()> {
+        let checked = self.api.clients.check_quota(&self.admitted.config, quota);
+        checked.map_err(|error| ApiError::of_read(&error))
+    }
+
     /// A Kafka client with the rights of the caller.
     pub(super) async fn client(&self) -> Result<Lease> {
         Ok(self.api.clients.lease(&self.admitted.config).await?)
@@ -255,8 +261,12 @@ impl Caller {
         F: Future<Output = Result<T, ClientError>>,
     {
         let client = self.client().await?;
-        let late =
-            |_| ApiError::unavailable(format!("a node did not respond within {READ_TIMEOUT:?}"));
+        let late = |_| match client.recent_throttle() {
+            Some(throttled) => ApiError::of_read(&throttled),
+            None => {
+                ApiError::unavailable(format!("a node did not respond within {READ_TIMEOUT:?}"))
+            }
+        };
         let result = timeout(READ_TIMEOUT, read(client.clone()))
             .await
             .map_err(late)?;
@@ -312,10 +322,11 @@ impl Changer {
         F: Future<Output = Result<T, ClientError>>,
     {
         let client = self.client().await?;
-        let late = |_| {
-            ApiError::uncertain(format!(
+        let late = |_| match client.recent_throttle() {
+            Some(error) => ApiError::uncertain(&error).with_throttle(error.throttle()),
+            None => ApiError::uncertain(format!(
                 "the cluster did not respond within {CHANGE_TIMEOUT:?}"
-            ))
+            )),
         };
         let result = timeout(CHANGE_TIMEOUT, change(client.clone()))
             .await

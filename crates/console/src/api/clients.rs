@@ -1,4 +1,5 @@
-//! The connections of clients: all of them, or those of one topic. Each node measures their rates for a second.
+//! The connections of clients: all of them, or those of one topic. Each node measures their rates for a second. Also lists
+//! the clients that quotas have throttled.
 
 use axum::Json;
 use dlog_security::acl::{Operation, Resource};
@@ -58,6 +59,81 @@ struct ClientRow {
     bytes_in: f64,
     /// Bytes per second to the client.
     bytes_out: f64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(super) struct ThrottledQuery {
+    /// Only clients whose quota, user, client id or address contains this text.
+    filter: Option<String>,
+    /// Number of rows to skip.
+    after: Option<usize>,
+    /// Number of rows, at most 1,000.
+    limit: Option<usize>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct ThrottledList {
+    /// The longest delay first.
+    clients: Vec<ThrottledRow>,
+    page: Page,
+    /// Whether clients may be missing: a node did not respond, or has throttled more than 1,000.
+    is_incomplete: bool,
+}
+
+/// A client that one quota has throttled on one node. It has a user and a client id, or an address.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct ThrottledRow {
+    node: i32,
+    /// The name of the quota, such as `producer_byte_rate`.
+    quota: String,
+    /// The value of the quota.
+    limit: f64,
+    user: Option<String>,
+    client_id: Option<String>,
+    address: Option<String>,
+    /// Number of requests or connections that were delayed or rejected.
+    requests: Long,
+    /// The sum of their delays.
+    delay_ms: Long,
+    /// Time since the last of them.
+    idle_ms: Long,
+}
+
+/// Lists the clients that quotas have throttled in the last ten minutes. Requires DESCRIBE on the cluster.
+#[cfg_attr(test, utoipa::path(get, path = "/throttled-clients", params(ThrottledQuery), responses((status = 200, body = ThrottledList))))]
+pub(super) async fn throttled(
+    caller: Caller,
+    Params(query): Params<ThrottledQuery>,
+) -> Result<Json<ThrottledList>> {
+    caller.require(Operation::Describe, Resource::CLUSTER)?;
+    let mut throttled = caller.node().throttled().await;
+    let fits = name_filter(query.filter.as_deref());
+    throttled.clients.retain(|it| {
+        let names = [&it.user, &it.client_id, &it.address];
+        fits(&it.quota) || names.into_iter().flatten().any(|name| fits(name))
+    });
+    let is_incomplete = throttled.has_more || !throttled.silent.is_empty();
+    let (clients, page) = Page::cut(throttled.clients, query.after, query.limit, MAX_ROWS);
+    let clients = clients.into_iter().map(|client| ThrottledRow {
+        node: client.node,
+        quota: client.quota,
+        limit: client.limit,
+        user: client.user,
+        client_id: client.client_id,
+        address: client.address,
+        requests: client.requests.into(),
+        delay_ms: client.delay_ms.into(),
+        idle_ms: client.idle_ms.into(),
+    });
+    Ok(Json(ThrottledList {
+        clients: clients.collect(),
+        page,
+        is_incomplete,
+    }))
 }
 
 /// Lists the connections to all nodes. This takes a second. Requires DESCRIBE on the cluster.

@@ -30,6 +30,7 @@ use super::{
         mirrors::pause,
         mirrors::plan_cutover,
         clients::list,
+        clients::throttled,
         transactions::list,
         transactions::abort,
         settings::list,

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use dlog_client::{ClientError, LeaseError};
+use dlog_client::{ClientError, LeaseError, Throttle};
 use dlog_security::http::Refusal;
 use kafka_protocol::ResponseError;
 use serde::Serialize;
@@ -32,6 +32,11 @@ pub(crate) struct ApiError {
     /// The startup progress, if the error is `starting`.
     #[serde(skip_serializing_if = "Option::is_none")]
     progress: Option<Progress>,
+    /// The exceeded quota, such as `producer_byte_rate`. The header `Retry-After` contains the seconds to wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota: Option<&'static str>,
+    #[serde(skip)]
+    retry_after_s: u32,
 }
 
 /// The progress of a start, in partitions.
@@ -55,6 +60,8 @@ impl ApiError {
             message: message.to_string(),
             help,
             progress: None,
+            quota: None,
+            retry_after_s: 1,
         }
     }
 
@@ -67,13 +74,26 @@ impl ApiError {
         Self { message, ..self }
     }
 
+    /// Reports the quota that caused the error, if there is one.
+    pub(super) fn with_throttle(self, throttle: Option<Throttle>) -> Self {
+        let Some(throttle) = throttle else {
+            return self;
+        };
+        Self {
+            status: StatusCode::TOO_MANY_REQUESTS,
+            quota: Some(throttle.quota.name()),
+            retry_after_s: u32::try_from(throttle.retry_after.as_secs()).unwrap_or(u32::MAX),
+            ..self
+        }
+    }
+
     pub(super) fn into_message(self) -> String {
         self.message
     }
 
     /// Whether the request was refused, as opposed to a failure of the cluster.
     pub(super) fn is_refusal(&self) -> bool {
-        self.status.is_client_error()
+        self.status.is_client_error() && self.error != "uncertain"
     }
 
     pub(super) fn invalid(message: impl Display) -> Self {
@@ -144,7 +164,9 @@ impl ApiError {
         match error {
             ClientError::Timeout { .. }
             | ClientError::Disconnected { .. }
-            | ClientError::Uncertain { .. } => Self::uncertain(error),
+            | ClientError::Uncertain { .. } => {
+                Self::uncertain(error).with_throttle(error.throttle())
+            }
             _ if is_late => Self::uncertain(error),
             _ => Self::of_read(error),
         }
@@ -173,7 +195,11 @@ impl ApiError {
                 "quota",
                 error,
                 "Wait, or ask for a higher quota.",
-            ),
+            )
+            .with_throttle(error.throttle()),
+            Some(Code::TopicDeletionDisabled) => {
+                conflict("protected", "An operator must first remove the safeguard.")
+            }
             Some(Code::TopicAlreadyExists) => conflict("exists", "Choose another name."),
             Some(Code::NonEmptyGroup | Code::UnknownMemberId | Code::GroupSubscribedToTopic) => {
                 conflict("has_members", "Stop the consumers of the group first.")
@@ -214,12 +240,16 @@ impl From<Refusal> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let added = match self.status {
-            StatusCode::TOO_MANY_REQUESTS => Some((header::RETRY_AFTER, "1")),
+            StatusCode::TOO_MANY_REQUESTS => {
+                Some([(header::RETRY_AFTER, self.retry_after_s.into())])
+            }
             // With `Basic`, browsers would ask for the password in a dialog of their own.
-            StatusCode::UNAUTHORIZED => Some((header::WWW_AUTHENTICATE, "Bearer realm=\"dlog\"")),
+            StatusCode::UNAUTHORIZED => Some([(
+                header::WWW_AUTHENTICATE,
+                HeaderValue::from_static("Bearer realm=\"dlog\""),
+            )]),
             _ => None,
         };
-        let added = added.map(|(name, value)| [(name, HeaderValue::from_static(value))]);
         (self.status, added, Json(self)).into_response()
     }
 }

@@ -184,6 +184,7 @@ fn of_cluster() -> Router<Arc<ConsoleState>> {
         .route("/mirror/pause", post(mirrors::pause))
         .route("/mirror/cutover/plan", post(mirrors::plan_cutover))
         .route("/clients", get(clients::list))
+        .route("/throttled-clients", get(clients::throttled))
         .route("/transactions", get(transactions::list))
         .route("/transaction/abort", post(transactions::abort))
         .route("/settings", get(settings::list).patch(settings::change))

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::caller::Caller;
 use super::groups::{self, GroupOrder, GroupRow};
-use super::nodes::{self, NodeRow};
+use super::nodes::{self, NodeRow, NodeState};
 use super::problems::{self, Problem};
 use super::topics::{self, MAX_LISTED_GROUPS, PartitionHealth, TopicOrder, TopicRow, Traffic};
 
@@ -26,8 +26,14 @@ pub(super) struct Overview {
     /// Null while no majority of the voters responds. Topics and users cannot be changed then.
     controller: Option<i32>,
     node_count: usize,
+    /// Nodes whose state is `down`.
+    nodes_down: usize,
     topic_count: usize,
     partition_count: usize,
+    /// Internal topics, which `topic_count` excludes.
+    internal_topic_count: usize,
+    /// Partitions of internal topics, which `partition_count` excludes.
+    internal_partition_count: usize,
     group_count: usize,
     /// 0 without DESCRIBE on the cluster.
     mirror_count: usize,
@@ -65,20 +71,28 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
     groups::sort(&mut groups, GroupOrder::Lag);
     let nodes = nodes::rows(&caller, &snapshot, &seen);
     let image = caller.node().image();
-    let problems = problems::find(
+    let mut problems = problems::find(
         snapshot.controller.is_some(),
         &image,
         &nodes,
         &seen,
         &groups,
     );
+    if caller.sees_cluster() {
+        problems.extend(problems::of_configuration(caller.node()));
+    }
+    let internal = || seen.iter().filter(|it| it.is_internal);
+    let down = nodes.iter().filter(|it| it.state == NodeState::Down);
     let busiest = of_users.iter().take(BUSIEST_TOPICS);
     let p99_us = snapshot.produce_p99_us().filter(|_| caller.sees_cluster());
     Json(Overview {
         controller: snapshot.controller,
         node_count: nodes.len(),
+        nodes_down: down.count(),
         topic_count: of_users.len(),
         partition_count: of_users.iter().map(|it| it.topic.partitions.len()).sum(),
+        internal_topic_count: internal().count(),
+        internal_partition_count: internal().map(|it| it.topic.partitions.len()).sum(),
         group_count: groups.len(),
         mirror_count: image.mirrors().filter(|_| caller.sees_cluster()).count(),
         groups_behind: groups.iter().filter(|it| it.is_behind()).count(),

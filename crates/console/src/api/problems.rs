@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::groups::{GroupLag, SeenGroup};
 use super::nodes::{Disk, NodeCondition, NodeContact, NodeRow, NodeState};
+use crate::node::Node;
 
 /// A finding that needs attention. Where many topics have the same problem, one finding names the first and counts the others.
 #[derive(Serialize)]
@@ -66,6 +67,10 @@ pub(super) enum Problem {
         members: usize,
         lag: GroupLag,
     },
+    /// A setting, an ACL or a quota does not have the effect that it suggests.
+    Configuration {
+        message: String,
+    },
 }
 
 /// Partitions with the same problem.
@@ -118,6 +123,12 @@ pub(super) fn find(
             .filter_map(of_group),
     );
     problems
+}
+
+/// The warnings about the configuration. They require DESCRIBE on the cluster.
+pub(super) fn of_configuration(node: &dyn Node) -> impl Iterator<Item = Problem> + use<> {
+    let warnings = node.configuration_warnings().into_iter();
+    warnings.map(|message| Problem::Configuration { message })
 }
 
 fn affected(topics: &[&TopicSummary], count: impl Fn(&TopicSummary) -> usize) -> Option<Affected> {

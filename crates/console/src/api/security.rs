@@ -11,6 +11,7 @@ use dlog_security::acl::{AclFields, Operation, PatternType, Permission, Resource
 use dlog_security::quota::{CONNECTION_RATE, ENTITY_TYPES, MUTATION_RATE, REQUEST_PERCENTAGE};
 use dlog_security::{AccessMode, Secret, UserName};
 use dlog_sort::ColdSort;
+use dlog_view::quota_warnings::quota_warnings;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::caller::{Caller, Changer};
@@ -122,6 +123,8 @@ pub(super) struct AclList {
     mode: String,
     acls: Vec<Acl>,
     page: Page,
+    /// ACLs for groups that conflict with the token settings of this node.
+    warnings: Vec<String>,
 }
 
 /// An ACL, with Kafka's names, such as `TOPIC`, `PREFIXED`, `READ` and `ALLOW`.
@@ -206,7 +209,16 @@ pub(super) async fn acls(
         [&it.principal, &it.name]
     });
     let mode = mode.to_string();
-    Ok(Json(AclList { mode, acls, page }))
+    let mut warnings = Vec::new();
+    if caller.may(Operation::Describe, Resource::CLUSTER) {
+        warnings = caller.node().acl_warnings();
+    }
+    Ok(Json(AclList {
+        mode,
+        acls,
+        page,
+        warnings,
+    }))
 }
 
 /// Adds an ACL. Requires ALTER on the cluster.
@@ -238,6 +250,8 @@ pub(super) async fn remove_acl(caller: Changer, Params(acl): Params<Acl>) -> Res
 pub(super) struct QuotaList {
     quotas: Vec<Quota>,
     page: Page,
+    /// Quotas that have no effect.
+    warnings: Vec<String>,
 }
 
 /// The limits of a user, a client id, a user and client id, or an address. An empty name denotes the default quota.
@@ -310,7 +324,13 @@ pub(super) async fn quotas(
         ]
         .map(Option::unwrap_or_default)
     });
-    Ok(Json(QuotaList { quotas, page }))
+    let image = caller.node().image();
+    let warnings = quota_warnings(image.security().quotas().map(|(entity, _)| entity));
+    Ok(Json(QuotaList {
+        quotas,
+        page,
+        warnings,
+    }))
 }
 
 /// Sets the limits of a quota. An omitted byte rate is removed; any other omitted limit is unchanged. Requires `ALTER_CONFIGS` on
@@ -353,7 +373,7 @@ pub(super) struct DenialList {
     silent_nodes: Vec<i32>,
 }
 
-/// A kind of request that no ACL allowed.
+/// A kind of request that the ACLs denied.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Denial {
@@ -364,6 +384,8 @@ struct Denial {
     name: String,
     count: Long,
     last_ms: Long,
+    /// The DENY that matches the request, which no ALLOW overrides; null if an ALLOW is missing.
+    denied_by: Option<String>,
 }
 
 /// Lists the requests that the ACLs denied. Requires DESCRIBE on the cluster. A denial is listed only if the user may describe
@@ -374,7 +396,8 @@ pub(super) async fn denials(
     Params(query): Params<ListQuery>,
 ) -> Result<Json<DenialList>> {
     caller.require(Operation::Describe, Resource::CLUSTER)?;
-    let mut denied = caller.node().denials().await;
+    let (mut denied, rules) = tokio::join!(caller.node().denials(), caller.node().deny_rules());
+    let rules = BTreeMap::from_iter(rules);
     denied
         .kinds
         .cold_sort_by_key(|(_, times)| std::cmp::Reverse(times.last_ms));
@@ -389,6 +412,7 @@ pub(super) async fn denials(
         )
     });
     let rows = denied.kinds.into_iter().map(|(denial, times)| Denial {
+        denied_by: rules.get(&denial).map(ToString::to_string),
         principal: denial.principal,
         host: denial.host,
         operation: denial.operation.name(),

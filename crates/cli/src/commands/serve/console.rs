@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker::access::{PortClients, PortLogins, denied_requests};
+use dlog_broker::access::{PortClients, PortLogins, denied_requests, deny_rules};
 use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply};
 use dlog_broker::net::clients::connected;
 use dlog_broker::observe::admin::{KEY, Question, Reply};
@@ -15,15 +15,18 @@ use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, S
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage};
+use dlog_security::acl::Acl;
 use dlog_security::http::{HttpLogin, LoginForm, Refusal};
 use dlog_security::oauth::TokenMessage;
 use dlog_security::session::Session;
 use dlog_security::{AccessSettings, Secret};
 use dlog_view::Snapshot;
-use dlog_view::answers::{Ahead, Connected, DeniedRequests, Position};
+use dlog_view::acl_warnings::acl_warnings;
+use dlog_view::answers::{Ahead, Connected, Denial, DeniedRequests, Position};
 use dlog_view::events::Event;
 use dlog_view::history::{Merged, Span, Subject};
 use dlog_view::mirrors::{CutoverCheck, MirrorStatus};
+use dlog_view::throttled::Throttled;
 use dlog_view::transactions::Transactions;
 use dlog_view::why::Explanation;
 
@@ -82,6 +85,12 @@ impl Node for ThisNode {
     fn topic_defaults(&self) -> Option<(i32, usize)> {
         let partitions = self.broker.settings().topics.num_partitions;
         Some((partitions, self.broker.cluster.default_replicas()))
+    }
+
+    fn configuration_warnings(&self) -> Vec<String> {
+        let mut warnings = dlog_broker::observe::warnings::of_cluster(&self.broker);
+        warnings.extend(dlog_broker::observe::warnings::of_node(&self.broker));
+        warnings
     }
 
     fn has_logins(&self) -> bool {
@@ -169,8 +178,21 @@ impl Node for ThisNode {
         Box::pin(connected(&self.broker, CLIENTS_TIMEOUT))
     }
 
+    fn throttled(&self) -> Answer<'_, Throttled> {
+        Box::pin(dlog_broker::observe::throttled::in_cluster(&self.broker))
+    }
+
     fn denials(&self) -> Answer<'_, DeniedRequests> {
         Box::pin(denied_requests(&self.broker))
+    }
+
+    fn deny_rules(&self) -> Answer<'_, Vec<(Denial, Acl)>> {
+        Box::pin(deny_rules(&self.broker))
+    }
+
+    fn acl_warnings(&self) -> Vec<String> {
+        let (image, settings) = (self.broker.image(), self.broker.settings());
+        acl_warnings(image.security().acls.for_groups(), &settings.security)
     }
 
     fn transactions(&self) -> Answer<'_, Transactions> {

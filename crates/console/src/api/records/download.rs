@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use dlog_client::{ConsumerConfig, FetchAt, FetchResult};
+use dlog_client::{ConsumerConfig, FetchAt, FetchResult, Quota};
 use dlog_schemas::Budget;
 use dlog_storage::record::{Batch, RecordError, RecordRef};
 use kafka_protocol::ResponseError;
@@ -178,6 +178,7 @@ fn missing() -> ApiError {
 
 async fn fetch_batch(caller: &Caller, name: &str, partition: i32, offset: i64) -> Result<Batch> {
     let topic = caller.topic(name)?;
+    caller.check_quota(Quota::Fetch)?;
     let client = caller.client().await?;
     learn_leaders(&client, &topic).await?;
     // The first batch comes whole, whatever the limit is.
@@ -194,6 +195,11 @@ async fn fetch_batch(caller: &Caller, name: &str, partition: i32, offset: i64) -
         let is_inside = |result: &FetchResult| !is(result, ResponseError::OffsetOutOfRange);
         let fetched = results.into_iter().find(is_inside).ok_or_else(missing)?;
         let fetched = fetched.map_err(|error| ApiError::of_read(&error))?;
+        if !fetched.has_moved()
+            && let Some(throttled) = client.current_throttle()
+        {
+            return Err(ApiError::of_read(&throttled));
+        }
         if fetched.has_moved() || !client.may_be_offloaded(name, partition, offset).await {
             break fetched;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use bytes::Bytes;
 use dlog_client::partitioner::Partitioner;
-use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
+use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig, Quota};
 use dlog_schemas::Part;
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
@@ -112,6 +112,7 @@ pub(in crate::api) async fn produce(
 ) -> Result<Json<Produced>> {
     check_name("the name", &name)?;
     check_count("records", new.records.len(), MAX_RECORDS)?;
+    caller.check_quota(Quota::Produce)?;
     let mut records = to_bytes(&caller, &name, new.records).await?;
     check_count(
         "bytes of records",

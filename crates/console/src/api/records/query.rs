@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::http::StatusCode;
+use dlog_client::Quota;
 use dlog_client::partitioner::partition_for_key;
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
@@ -116,6 +117,7 @@ pub(in crate::api) async fn query(
         .filter(|_| !first.is_empty())
         .map(|key| partition_for_key(key, count));
     let mut cursor = query.cursor(&topic, &partitions)?;
+    caller.check_quota(Quota::Fetch)?;
     let place = caller
         .api
         .reading

@@ -119,7 +119,9 @@ impl Reading<'_> {
             };
             scan = unpacking(&self.place, taking).await?;
             scan.check_decoded()?;
-            if Instant::now() >= deadline || !limits.wait_for_rate(deadline).await {
+            // The next request reports the quota, instead of waiting for its pause.
+            let is_throttled = self.client.current_throttle().is_some();
+            if is_throttled || Instant::now() >= deadline || !limits.wait_for_rate(deadline).await {
                 return Ok(scan);
             }
         }
