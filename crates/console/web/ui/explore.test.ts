@@ -62,7 +62,7 @@ test("a pasted Protobuf schema decodes values, and one that does not fit says wh
   await page.reload();
   await shows(rows(page, "Records"), '{"name":"a","children":[{"name":"b"}],"id":"9007199254740993"}');
   await go(page, "#/topics/trees/records?json.name=a&record=0/0");
-  await shows(page, /1 record\. All.*Decoded as Protobuf with the pasted schema/s);
+  await shows(page, /1 record\. The only offset is read.*Decoded as Protobuf with the pasted schema/s);
   await paste(page, '"long"');
   await button(page, "Save").click();
   await shows(page.locator(".details"), /The value is not decoded\..*1 of 17 bytes.*0a 01 61/s);

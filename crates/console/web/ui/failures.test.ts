@@ -93,6 +93,7 @@ test("without a majority the lists work, and changes are disabled with the reaso
   const page = await open(cluster.node(1).url);
   await Promise.all([cluster.node(2).kill(), cluster.node(3).kill()]);
   await shows(page.locator("h1"), "No controller has a majority.");
+  await shows(page.locator(".problem", { hasText: "Node 2 is down." }), "see docs/RUNBOOKS.md#no-controller");
   await check(page, "no-controller");
   await go(page, "#/nodes/failover");
   await shows(page, /failures are not recorded.*In sync in 0 of/s);
@@ -112,4 +113,26 @@ test("the page keeps its content while its node is away, and goes on afterwards"
   await cluster.node(2).start();
   await shows(rows(page, "Topics"), "meanwhile");
   await expect.poll(() => page.locator("main").innerText()).not.toContain("does not respond");
+});
+
+test("a dead node is flagged, and its removal is suggested only when it works", async () => {
+  const page = await open(cluster.node(1).url);
+  const [advice, link] = [page.locator(".problem").first(), page.locator("nav.pages a[href='#/nodes']")];
+  await cluster.node(3).kill();
+  await shows(link, /^Nodes\s+1 down$/);
+  await shows(advice, /Node 3 is down\..*replace it.*cannot be removed now.*add a node first/s);
+  expect(await advice.innerText()).not.toContain("cluster remove");
+  // Each partition has a replica on the dead node, so the header and the problem must show the same number.
+  const [, total] = /· (\d+) partitions \(50 internal\)/.exec(await page.locator(".head").innerText()) ?? [];
+  await shows(page.locator(".problem"), new RegExp(`${total} partitions of .* a replica that is not in sync`));
+  await check(page, "dead-node");
+  await page.setViewportSize({ width: 1366, height: 768 });
+  await link.click();
+  await shows(rows(page, "Nodes").last(), "down");
+  await check(page, "dead-node-list");
+  await go(page, "#/");
+
+  await cluster.add(["--broker-session-timeout-ms", "10000"]);
+  await cluster.shell(await advice.locator("code").innerText());
+  await shows(link, /^Nodes\s+3$/);
 });

@@ -254,6 +254,7 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /quotas", undefined, ["describe_configs", ...CLUSTER]],
   ["put /quotas", { user: "x", producer_byte_rate: 5000 }, ["alter_configs", ...CLUSTER]],
   ["get /denials", undefined, ["describe", ...CLUSTER]],
+  ["get /throttled-clients", undefined, ["describe", ...CLUSTER]],
 ];
 /** These need only a login, and show what the user may see. */
 const LISTS = [

@@ -21,9 +21,11 @@ test("a mirror is checked, paused and resumed, and its stopped partitions are a 
   await button(page, "Check the cut-over…").click();
   await shows(page.locator("dialog"), /2 topics can begin.*lacks 1 of the users/s);
   await check(page, "cutover");
+  await target.shell(await page.locator("dialog code").innerText());
   await button(page, "Close").click();
 
   await button(page, "Pause…").click();
+  await target.shell(await page.locator("dialog code").innerText());
   await button(page.locator("dialog"), "Pause").click();
   await shows(page.locator("h2").first(), "paused");
   await source.run(["topic", "delete", "payments"]);

@@ -161,6 +161,7 @@ test("a new node gets its share, and is removed under load without an error of a
   const page = await open(url("#/nodes"));
   await button(page, "node 3: Remove…").click();
   await shows(page.locator("dialog"), /cannot be removed now.*add a node first/s);
+  expect(await page.locator("dialog code").count()).toBe(0);
   await button(page, "Cancel").click();
   await cluster.run(["topic", "create", "single", "--replicas", "1"]);
   await cluster.run(["produce", "single"], "only copy\n");
@@ -205,6 +206,9 @@ test("a new node gets its share, and is removed under load without an error of a
   await button(page, "node 4: Remove…").click();
   await shows(page.locator("dialog"), /only copy of single-0.*cannot be removed now.*start it first/s);
   await button(page, "Cancel").click();
+  await go(page, "#/");
+  await shows(page.locator(".problem").first(), /Node 4 is down\..*replace it/s);
+  await go(page, "#/nodes");
   await fourth.start();
   await cluster.untilHealthy();
   await button(page, "node 4: Remove…").click();

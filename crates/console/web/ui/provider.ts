@@ -15,6 +15,22 @@ export interface Behaviour {
   userInfo?: object;
   /** Answers in place of the token endpoint. */
   token?: (response: ServerResponse) => unknown;
+  /** Responses that replace those of the next requests for a path. */
+  next?: Record<string, ((response: ServerResponse) => unknown)[]>;
+  /** Whether tokens contain groups only for the scope `groups`, as at Dex, or that scope is an error. */
+  groupsScope?: "required" | "invalid";
+  /** Whether a refresh token requires `offline_access` and `prompt=consent`, and how the person responds. */
+  consent?: "given" | "declined";
+  omitsIssuerParameter?: boolean;
+}
+
+/** A response with this status and no body. */
+export function status(code: number, headers: Record<string, string> = {}): (response: ServerResponse) => unknown {
+  return (response) => response.writeHead(code, headers).end();
+}
+
+function hasScope(form: Form, scope: string): boolean {
+  return (form.scope ?? "").split(" ").includes(scope);
 }
 
 type Form = Record<string, string | undefined>;
@@ -25,6 +41,8 @@ export class Provider {
   readonly secrets: string[] = [];
   /** The `grant_type` or the error of each answer of the token endpoint. */
   grants: string[] = [];
+  /** The parameters of each request to an authorization endpoint. */
+  visits: Form[] = [];
   issuer = "";
   private readonly key = generateKeyPairSync("rsa", { modulusLength: 2048 });
   /** The first request of each code and refresh token that is still valid. */
@@ -66,19 +84,28 @@ export class Provider {
     const url = new URL(request.url ?? "", issuer);
     const form: Form = Object.fromEntries(new URLSearchParams(url.search || (await text(request))));
     const json = (body: object): unknown => response.writeHead("error" in body ? 400 : 200).end(JSON.stringify(body));
+    const replacement = this.behaviour.next?.[url.pathname]?.shift();
+    if (replacement) return replacement(response);
     switch (url.pathname) {
-      case "/authorization":
-        return response.writeHead(302, { location: `${form.redirect_uri}?state=${form.state}&code=${this.issue(form)}` }).end();
+      case "/authorization": {
+        const error = this.authorize(form);
+        const query = new URLSearchParams({ state: form.state ?? "", ...(error ? { error } : { code: this.issue(form) }) });
+        if (!this.behaviour.omitsIssuerParameter) query.set("iss", issuer);
+        return response.writeHead(302, { location: `${form.redirect_uri}?${query}` }).end();
+      }
       case "/token": {
         if (this.behaviour.token) return this.behaviour.token(response);
         const answer = this.redeem(form, Buffer.from(request.headers.authorization?.slice(6) ?? "", "base64").toString());
         this.grants.push(answer.error ?? form.grant_type ?? "");
         return json(answer);
       }
-      case "/device_authorization":
+      case "/device_authorization": {
+        const error = this.authorize(form);
+        if (error) return json({ error });
         return json({ device_code: "device", user_code: "ABCD", verification_url: `${issuer}/confirm`, interval: 1 });
+      }
       case "/confirm":
-        this.unused.set("device", {});
+        this.unused.set("device", this.visits.at(-1) ?? {});
         return json({});
       case "/keys":
         return json(this.keys());
@@ -89,9 +116,23 @@ export class Provider {
           `${it}_endpoint`,
           `${issuer}/${it}`,
         ]);
-        return json({ issuer, jwks_uri: `${issuer}/keys`, ...Object.fromEntries(endpoints) });
+        return json({
+          // This issuer has no discovery document of its own.
+          issuer: url.pathname === "/moved" ? `${issuer}/public` : issuer,
+          jwks_uri: `${issuer}/keys`,
+          scopes_supported: ["openid", "groups", "offline_access"],
+          authorization_response_iss_parameter_supported: true,
+          ...Object.fromEntries(endpoints),
+        });
       }
     }
+  }
+
+  /** Returns the error of an authorization request, if it fails. */
+  private authorize(form: Form): string | undefined {
+    this.visits.push(form);
+    if (this.behaviour.groupsScope === "invalid" && hasScope(form, "groups")) return "invalid_scope";
+    return this.behaviour.consent === "declined" && form.prompt === "consent" ? "access_denied" : undefined;
   }
 
   private redeem(form: Form, client: string): Form {
@@ -108,9 +149,17 @@ export class Provider {
     const challenge = createHash("sha256")
       .update(form.code_verifier ?? "")
       .digest("base64url");
-    if (form.code && (challenge !== first.code_challenge || form.redirect_uri !== first.redirect_uri))
+    if (!form.refresh_token && (challenge !== first.code_challenge || form.redirect_uri !== first.redirect_uri))
       return { error: "invalid_request" };
-    const id_token = this.token({ aud: "console", nonce: first.nonce });
-    return { access_token: this.token({}), id_token, refresh_token: this.issue({}), ...this.behaviour.answer };
+    const { groupsScope, consent } = this.behaviour;
+    const hasGroups = groupsScope !== "required" || hasScope(form.refresh_token ? form : first, "groups");
+    const claims = hasGroups ? {} : { groups: undefined };
+    const isOffline = !consent || form.refresh_token || (hasScope(first, "offline_access") && first.prompt === "consent");
+    return {
+      access_token: this.token(claims),
+      id_token: this.token({ ...claims, aud: "console", nonce: first.nonce }),
+      refresh_token: isOffline ? this.issue({}) : undefined,
+      ...this.behaviour.answer,
+    };
   }
 }

@@ -35,7 +35,7 @@ test("the page and the command name the same records, and the key that blocks th
   await shows(page.locator("[data-kind=backoff]"), "Records of jobs-0 wait for a retry");
   const facts = page.locator("dl.facts");
   await shows(facts, /Waiting\s+4 · 1 not due · 3 behind their key\s+Locked\s+0\s+Dead\s+0 .* 1 dead letter in dlq\.jobs/);
-  await shows(facts, `Offset 1 of jobs-0, with the key ${key}, has failed in attempt 1`);
+  await shows(facts, "Offset 1 of jobs-0, with the key <b>c-7⟨U+001B⟩, has failed in attempt 1");
   await shows(page, /dlog\.share\.retry\.backoff\.ms\s+600000/);
   await check(page, "queue");
   const printed = await run("group why jobs");

@@ -2,12 +2,13 @@
 
 import { randomUUID } from "node:crypto";
 import { chmodSync, readdirSync, readFileSync, statSync } from "node:fs";
+import type { ServerResponse } from "node:http";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
-import { button, check, go, open, shows } from "./browser";
+import { button, check, go, open, rows, shows } from "./browser";
 import { api, Cluster, request, reserve } from "./cluster";
-import { type Behaviour, Provider } from "./provider";
+import { type Behaviour, Provider, status } from "./provider";
 import { LISTENER, logIn, secure } from "./secured";
 import { CLIENT_SECRET, Laptop, listsTopics, SIGN_IN, Teams } from "./teams";
 
@@ -19,7 +20,7 @@ beforeAll(async () => {
   await teams.start(provider.issuer, JSON.stringify(provider.keys()));
 });
 beforeEach(() => {
-  [provider.behaviour, provider.grants] = [{}, []];
+  [provider.behaviour, provider.grants, provider.visits] = [{}, [], []];
 });
 afterAll(async () => {
   provider.stop();
@@ -50,6 +51,30 @@ async function attempt(page = "/"): Promise<(query?: object, headers?: Record<st
   const given = Object.fromEntries(new URL(back.headers.get("location") ?? "").searchParams);
   return (query = {}, headers = cookies(begun)) =>
     fetch(`${teams.node(2).url}api/v1/signed-on?${new URLSearchParams({ ...given, ...query })}`, { headers, redirect: "manual" });
+}
+
+/** Follows all redirects of a sign-on at one node. Returns the cookies that a browser would then have. */
+async function signOnAt(node = teams.node(1)): Promise<{ cookie: string }> {
+  const begun = await request(node, "POST", "sign-on", { page: "/" });
+  let [url, session] = [(await begun.json()).url as string, { cookie: "" }];
+  while (url.startsWith(provider.issuer)) {
+    const { search } = new URL((await fetch(url, { redirect: "manual" })).headers.get("location") ?? "");
+    const answer = await fetch(`${node.url}api/v1/signed-on${search}`, { headers: cookies(begun), redirect: "manual" });
+    if (answer.status !== 303) throw new Error(await answer.text());
+    if (cookies(answer).cookie) session = cookies(answer);
+    url = answer.headers.get("location") ?? "";
+  }
+  return session;
+}
+
+/** Renews a session as if it had expired. */
+function renew({ cookie }: { cookie: string }): Promise<Response> {
+  const renewal = cookie.split("; ").find((it) => it.includes(".renewal=")) ?? "";
+  return request(teams.node(2), "PUT", "sign-on", { page: "" }, { cookie: renewal });
+}
+
+async function groupsOf(session: { cookie: string }, node = teams.node(2)): Promise<string[]> {
+  return (await (await request(node, "GET", "session", undefined, session)).json()).groups;
 }
 
 async function isRefused(answer: Response, cause: string): Promise<void> {
@@ -97,9 +122,107 @@ test("without a refresh token the browser asks the provider again, and logging o
   expect((await page.context().cookies()).filter((it) => !it.name.endsWith(".browser"))).toEqual([]);
 });
 
-test("a password works while the provider is down", async () => {
+test("the scope groups is requested, also in renewals, unless the provider refuses it", async () => {
+  provider.behaviour.groupsScope = "required";
+  const session = await signOnAt();
+  expect(await groupsOf(session)).toEqual(["shop"]);
+  expect(await groupsOf(cookies(await renew(session)))).toEqual(["shop"]);
+  expect(provider.visits.map((it) => it.prompt)).toEqual([undefined]);
+  provider.behaviour.groupsScope = "invalid";
+  expect(await groupsOf(await signOnAt())).toEqual(["shop"]);
+  expect(provider.visits.at(-1)?.scope).toBe("openid profile email");
+});
+
+test("a strict provider is asked for consent, which the person may decline", async () => {
+  const requests = () => provider.visits.splice(0).map((it) => [it.scope?.includes("offline_access"), it.prompt].join(" "));
+  provider.behaviour.consent = "given";
+  expect((await renew(await signOnAt(teams.node(3)))).status).toBe(204);
+  expect(requests()).toEqual(["false ", "true ", "true consent"]);
+  provider.behaviour.consent = "declined";
+  const session = await signOnAt(teams.node(3));
+  expect(requests()).toEqual(["true ", "true consent"]);
+  expect(await groupsOf(session)).toEqual(["shop"]);
+  expect((await (await renew(session)).json()).url).not.toContain("prompt");
+  const keys = (response: ServerResponse) => response.end(JSON.stringify(provider.keys()));
+  provider.behaviour = { consent: "given", next: { "/keys": [keys, status(503, { "retry-after": "60" })] } };
+  expect(await groupsOf(await signOnAt(teams.node(3))), "the first session outlasts a failed second visit").toEqual(["shop"]);
+});
+
+test("temporary failures of the provider end no session", async () => {
+  provider.behaviour.next = { "/token": [status(503)], "/keys": [(response) => response.destroy()] };
+  const session = await signOnAt();
+  provider.behaviour.next = { "/token": [status(429), status(503)], "/keys": [status(429, { "retry-after": "60" })] };
+  const postponed = await renew(session);
+  expect([postponed.status, (await postponed.json()).error]).toEqual([503, "provider_unavailable"]);
+  expect((await request(teams.node(2), "GET", "session", undefined, cookies(postponed))).status).toBe(401);
+  expect(await groupsOf(cookies(await renew(cookies(postponed))))).toEqual(["shop"]);
+  expect(provider.grants).toEqual(["authorization_code", "refresh_token", "refresh_token"]);
+});
+
+test("UserInfo may be signed, and its failure matters only if something depends on it", async () => {
+  const signed = (claims: object, signer = provider) => {
+    const token = signer.token({ aud: "console", groups: ["finance"], ...claims });
+    provider.behaviour = { claims: { groups: undefined }, next: { "/userinfo": [(response) => response.end(token)] } };
+  };
+  signed({});
+  const session = await signOnAt();
+  expect(await groupsOf(session)).toEqual(["finance"]);
+  signed({}, new Provider());
+  await expect(signOnAt()).rejects.toThrow("valid signature");
+  signed({ aud: "other" });
+  await expect(signOnAt()).rejects.toThrow("for another client");
+  provider.behaviour.next = { "/userinfo": [status(401), status(401), status(401)] };
+  await expect(signOnAt()).rejects.toThrow("add them to the ID token");
+
+  const deny = "--deny Group:guests --operation all --topic orders".split(" ");
+  await teams.run(["acl", "remove", "--yes", ...deny]);
+  onTestFinished(async () => void (await teams.run(["acl", "add", ...deny])));
+  expect(await groupsOf(await signOnAt())).toEqual([]);
+  expect((await renew(session)).status, "a session does not lose its groups").toBe(503);
+});
+
+test("configured scopes are sent unchanged, and discovery may have its own URL", async () => {
+  const cluster = new Cluster();
+  onTestFinished(() => cluster.stop());
+  const flags = [
+    `--console-url=${teams.url}`,
+    `--console-oidc-issuer=${provider.issuer}/public`,
+    `--console-oidc-discovery-url=${provider.issuer}/moved?policy=a`,
+    "--console-oidc-client-id=console",
+    `--console-oidc-client-secret-file=${join(teams.folder, "secret")}`,
+    "--console-oidc-scopes=profile,email",
+  ];
+  const node = await cluster.add([...secure(cluster), ...teams.tokenFlags, ...flags], { listener: LISTENER });
+  const { url } = await (await request(node, "POST", "sign-on", { page: "" })).json();
+  expect(new URL(url).searchParams.get("scope")).toBe("openid profile email");
+});
+
+test("the console warns about a DENY for a group, and offers no ALLOW against it", async () => {
+  const guest = { authorization: `Bearer ${provider.token({ sub: "guest", groups: ["shop", "guests"] })}` };
+  expect((await request(teams.node(2), "GET", "topics/orders", undefined, guest)).ok).toBe(false);
+  expect(await teams.run(["acl", "denied"])).toMatch(/^# a DENY blocks .*User:sso-guest.*--deny=Group:guests/m);
+  const page = await open(`${teams.node(1).url}#/access/acls`);
+  await logIn(page, "admin");
+  await shows(page, "The DENY for Group:guests does not apply");
+  await go(page, "#/access/denials");
+  const row = rows(page, "Denials").filter({ hasText: "sso-guest" }).first();
+  await shows(row, /DENY ALL .*Group:guests/);
+  expect(await button(row, "Allow…").isDisabled()).toBe(true);
+  await check(page, "denied-by");
+});
+
+test("a page survives a short outage of the provider, and a password works during a long one", async () => {
   const page = await signIn();
-  provider.behaviour.token = (response) => response.destroy();
+  const down = status(503, { "retry-after": "60" });
+  provider.behaviour.token = down;
+  await shows(page, "The identity provider is unavailable");
+  provider.behaviour = { claims: { groups: ["finance"] } };
+  await listsTopics(page, ["invoices"]);
+  expect(provider.visits).toHaveLength(1);
+
+  provider.behaviour.token = down;
+  await shows(page, "The identity provider is unavailable");
+  await page.evaluate("{ const now = Date.now; Date.now = () => now() + 30_000; }");
   await shows(page, /signed out.*log in with a password/s);
   expect((await page.context().cookies()).filter((it) => it.name.endsWith(".renewal"))).toEqual([]);
   await logIn(page, "admin");
@@ -124,6 +247,8 @@ test.each<[string, Behaviour]>([
   ["its issuer is `other`", { claims: { iss: "other" } }],
   ["its audience is", { claims: { aud: "dlog" } }],
   ["another client", { claims: { aud: ["console", "x"], azp: "x" } }],
+  ["further audiences", { claims: { aud: ["console", "x"] } }],
+  ["lacks the parameter iss", { omitsIssuerParameter: true }],
   ["its nonce", { claims: { nonce: "other" } }],
   ["its nonce", { claims: { nonce: undefined } }],
   ["has expired; compare the clocks", { claims: { exp: 1 } }],
@@ -140,6 +265,11 @@ test.each<[string, Behaviour]>([
 ])("a wrong answer gives no session: %s", async (cause, behaviour) => {
   provider.behaviour = behaviour;
   await isRefused(await (await attempt())(), cause);
+});
+
+test("an ID token may have further audiences if it was issued to the console", async () => {
+  provider.behaviour.claims = { aud: ["x", "console"], azp: "console" };
+  expect(await groupsOf(await signOnAt())).toEqual(["shop"]);
 });
 
 test("a code counts once, and only with its state in its browser", async () => {
@@ -199,6 +329,20 @@ test("dlog login keeps a private token, and its commands renew it one at a time"
   );
 });
 
+test("dlog login requests groups and an audience, and commands retry a renewal", async () => {
+  const laptop = new Laptop(teams);
+  provider.behaviour = { groupsScope: "required", answer: { expires_in: 0 }, next: { "/moved": [status(503)] } };
+  const options = ["--audience", "dlog", "--discovery-url", `${provider.issuer}/moved`];
+  expect(await laptop.logIn(`${provider.issuer}/public`, fetch, ...options)).toContain("Group:shop");
+  expect(provider.visits).toMatchObject([{ audience: "dlog", code_challenge_method: "S256" }]);
+  provider.behaviour.next = { "/token": [status(503), status(429)] };
+  expect(await laptop.run("whoami")).toContain("Group:shop");
+
+  provider.behaviour = { groupsScope: "invalid" };
+  await laptop.logIn(provider.issuer, fetch);
+  expect(provider.visits.at(-1)?.scope).toBe("openid profile email offline_access");
+});
+
 test("another cluster at the address of a login gets no token", async () => {
   const [first, second] = [new Cluster(), new Cluster()];
   for (const cluster of [first, second]) onTestFinished(() => cluster.stop());
@@ -223,6 +367,12 @@ sasl.oauthbearer.token.endpoint.url=${provider.issuer}/token\n`;
     own("sasl.oauthbearer.client"),
   ])
     expect(await whoami(rest)).toContain("Group:finance");
+
+  const client = `${own("sasl.oauthbearer.client")}\nsasl.login.read.timeout.ms=1000\n`;
+  provider.behaviour.next = { "/token": [status(503), status(429), () => {}] };
+  expect(await whoami(client)).toContain("Group:finance");
+  provider.behaviour.next = { "/token": [() => {}] };
+  await expect(whoami(`${client}sasl.login.retry.backoff.max.ms=500`)).rejects.toThrow("arrived within 1s");
 
   const target = new Cluster();
   onTestFinished(() => target.stop());

@@ -1,7 +1,6 @@
 // A cluster that two teams share through an identity provider, and the machine of one person.
 
 import { execFile } from "node:child_process";
-import { once } from "node:events";
 import { mkdtempSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -88,13 +87,17 @@ export class Laptop {
   }
 
   /** Runs `dlog login`. `confirm` gets the address that the command prints. */
-  async logIn(issuer: string, confirm: (address: string) => Promise<unknown>): Promise<string> {
-    const running = promisify(execFile)(DLOG, ["login", "--plaintext", "--issuer", issuer, "--client-id", "cli"], {
+  async logIn(issuer: string, confirm: (address: string) => Promise<unknown>, ...options: string[]): Promise<string> {
+    const running = promisify(execFile)(DLOG, ["login", "--plaintext", "--issuer", issuer, "--client-id", "cli", ...options], {
       env: this.env,
     });
     onTestFinished(() => void running.child.kill());
-    const printed = once(createInterface({ input: running.child.stderr as NodeJS.ReadableStream }), "line");
-    const confirmed = printed.then(([line]) => confirm(/open (\S+)/.exec(line)?.[1] ?? line));
+    const confirmed = new Promise<string>((found) =>
+      createInterface({ input: running.child.stderr as NodeJS.ReadableStream }).on("line", (line) => {
+        const address = /open (\S+) and confirm/.exec(line)?.[1];
+        if (address) found(address);
+      }),
+    ).then(confirm);
     return (await Promise.all([running, confirmed]))[0].stdout;
   }
 

@@ -2,7 +2,7 @@
 
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, beforeAll, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { button, check, go, open, PHONE, rows, shows } from "./browser";
 import { Cluster } from "./cluster";
 
@@ -51,7 +51,16 @@ test("the sizes of a tiered topic, the effect of a retention, and its problems a
   remove(/topics\/\w+\/0\/(manifest|0+-\w+)$/);
   await cluster.run(["produce", "orders"], "later\n");
   await shows(page, "1 partition of orders has halted tiered storage");
-  await cluster.run(["remote", "repair", "orders"]).catch(() => "it has lost records");
+  const commandOf = (words: string) => page.locator(".problem code", { hasText: words }).innerText();
+  // Both commands exit with 1 while they report a problem.
+  await expect(cluster.shell(await commandOf("remote status"))).rejects.toMatchObject({
+    stdout: expect.stringContaining("orders"),
+  });
+  await expect(cluster.shell(await commandOf("remote repair"))).rejects.toMatchObject({
+    stdout: expect.stringContaining("are lost"),
+  });
   await shows(page, "1 partition of orders has lost offloaded records");
   await check(page, "tiered-problem");
+  await cluster.shell(`${await commandOf("remote forget")} --yes`);
+  await expect.poll(() => page.locator(".problem", { hasText: "offloaded" }).count()).toBe(0);
 });

@@ -9,6 +9,8 @@ import type { ApiError, SignOnStart } from "./types";
 const READ_TIMEOUT_MS = 5000;
 /** The limit of silence in a change or a download. The node gives up earlier. */
 const LONG_TIMEOUT_MS = 40_000;
+/** How long renewals may fail at the identity provider before the page signs out. */
+const PROVIDER_OUTAGE_MS = 30_000;
 
 /** The codes of `Failure` for the registry's errors, by `error_code` or else by the HTTP status. */
 const REGISTRY_ERRORS: Record<number, string> = { 403: "forbidden", 404: "not_found", 503: "unavailable", 50002: "uncertain" };
@@ -23,6 +25,7 @@ export const needsLogin = signal(false);
 export const sessionEnd = signal<Failure>();
 
 let renewing: Promise<boolean> | undefined;
+let providerDownSinceMs: number | undefined;
 let clockOffsetMs = 0;
 let pageVersion: string | undefined;
 
@@ -43,7 +46,7 @@ export class Failure extends Error {
 
   /** Whether the same request may succeed later. */
   get isTemporary(): boolean {
-    return ["lost", "busy", "unavailable", "starting", "stopping"].includes(this.code);
+    return ["lost", "busy", "quota", "unavailable", "provider_unavailable", "starting", "stopping"].includes(this.code);
   }
 
   static of(error: unknown): Failure {
@@ -132,13 +135,19 @@ export function withSessionLock<T>(work: () => Promise<T>): Promise<T> {
 async function renew(): Promise<boolean> {
   const options = { body: { page: location.hash.slice(1) }, timeoutMs: LONG_TIMEOUT_MS };
   const [answer, body] = await withSessionLock(() => exchange("PUT", "sign-on", options));
+  if (answer.ok) providerDownSinceMs = undefined;
   if (answer.status === 204) return true;
   if (answer.ok) {
     location.assign(parsed<SignOnStart>(body).url);
     return false;
   }
   const failure = failureOf(answer.status, body);
-  if (failure.isTemporary) throw failure;
+  if (failure.code === "provider_unavailable") {
+    providerDownSinceMs ??= Date.now();
+    if (Date.now() - providerDownSinceMs < PROVIDER_OUTAGE_MS) throw failure;
+    // Otherwise a reload would resume a session that the page shows as ended.
+    await withSessionLock(() => exchange("DELETE", "session", {}));
+  } else if (failure.isTemporary) throw failure;
   if (failure.code !== "no_login") sessionEnd.value = failure;
   return false;
 }

@@ -104,6 +104,10 @@ export type Problem =
       lag: GroupLag;
       members: number;
       topic: string;
+    }
+  | {
+      kind: "configuration";
+      message: string;
     };
 export type Part = "key" | "value" | "record";
 export type Uncommitted = "aborted" | "undecided";
@@ -153,6 +157,7 @@ export interface AclList {
   acls: Acl[];
   mode: string;
   page: Page;
+  warnings: string[];
 }
 export interface Page {
   next?: number | null;
@@ -179,6 +184,7 @@ export interface ApiError {
   help: string;
   message: string;
   progress?: Progress | null;
+  quota?: string | null;
 }
 export interface Progress {
   opened: Long;
@@ -291,6 +297,7 @@ export interface DecodedPreview {
 }
 export interface Denial {
   count: Long;
+  denied_by?: string | null;
   host: string;
   last_ms: Long;
   name: string;
@@ -631,9 +638,12 @@ export interface Overview {
   has_all_groups: boolean;
   health: PartitionHealth;
   highest_lag?: GroupRow | null;
+  internal_partition_count: number;
+  internal_topic_count: number;
   mirror_count: number;
   node_count: number;
   nodes: NodeRow[];
+  nodes_down: number;
   partition_count: number;
   problem_count: number;
   problems: Problem[];
@@ -719,6 +729,7 @@ export interface Quota {
 export interface QuotaList {
   page: Page;
   quotas: Quota[];
+  warnings: string[];
 }
 export interface ReadRange {
   from: Long;
@@ -830,6 +841,22 @@ export interface SignOnOffer {
 }
 export interface SignOnStart {
   url: string;
+}
+export interface ThrottledList {
+  clients: ThrottledRow[];
+  is_incomplete: boolean;
+  page: Page;
+}
+export interface ThrottledRow {
+  address?: string | null;
+  client_id?: string | null;
+  delay_ms: Long;
+  idle_ms: Long;
+  limit: number;
+  node: number;
+  quota: string;
+  requests: Long;
+  user?: string | null;
 }
 export interface TopicDetails {
   id: string;

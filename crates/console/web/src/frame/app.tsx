@@ -86,6 +86,12 @@ function Frame({ failure }: { failure?: Failure }): JSX.Element {
   );
 }
 
+function outageText(failure: Failure, node: number | undefined): string {
+  if (failure.code === "provider_unavailable") return "The identity provider is unavailable, so your session cannot be renewed.";
+  if (failure.code === "starting") return `Node ${node} is starting. ${startText(failure)}`;
+  return `Node ${node} ${failure.code === "stopping" ? "is stopping, or has left its cluster" : "does not respond"}.`;
+}
+
 function Banners({ failure }: { failure?: Failure }): JSX.Element {
   const here = session.value?.node;
   const others = overview.value?.nodes.filter((node) => node.id !== here) ?? [];
@@ -94,11 +100,8 @@ function Banners({ failure }: { failure?: Failure }): JSX.Element {
     <>
       {failure && (
         <Warning>
-          {failure.code === "starting"
-            ? `Node ${here} is starting. ${startText(failure)}`
-            : `Node ${here} ${failure.code === "stopping" ? "is stopping, or has left its cluster" : "does not respond"}.`}{" "}
-          The values below are stale. The console keeps retrying.{" "}
-          {names.length > 0 && `The console is also available on ${names.join(", ")}.`}
+          {outageText(failure, here)} The values below are stale. The console keeps retrying.{" "}
+          {names.length > 0 && failure.code !== "provider_unavailable" && `The console is also available on ${names.join(", ")}.`}
         </Warning>
       )}
       {isOutdated.value && (

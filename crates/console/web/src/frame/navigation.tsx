@@ -5,7 +5,7 @@ import { isLost } from "../api/client";
 import { whole } from "../lib/format";
 import { Icon, type IconName } from "../parts/icon";
 import { Pick } from "../parts/layout";
-import { Name } from "../parts/values";
+import { Flag, Name } from "../parts/values";
 import { askForLogin, logOut } from "./login";
 import { address, LOCAL_ZONE, openDialog, overview, session, theme, zoneChoice } from "./state";
 
@@ -103,16 +103,18 @@ interface LinkProps {
   /** The first part of its address. */
   page: string;
   class?: string;
+  /** A problem. It replaces the children, and a phone also shows it. */
+  alert?: string;
   children?: ComponentChildren;
 }
 
-function Link({ icon, title, page, children, ...rest }: LinkProps): JSX.Element {
+function Link({ icon, title, page, alert, children, ...rest }: LinkProps): JSX.Element {
   const current = address.value.path[0]?.replace(/^group$/, "groups").replace(/^subject$/, "schemas") ?? "";
   return (
     <a href={`#/${page}`} class={rest.class} aria-current={current === page ? "page" : undefined}>
       <Icon name={icon} />
       <span class="grow">{title}</span>
-      <small class="minor">{children}</small>
+      <small class={alert ? undefined : "minor"}>{alert ? <Flag isBad>{alert}</Flag> : children}</small>
     </a>
   );
 }
@@ -129,7 +131,7 @@ export function Navigation(): JSX.Element {
       <Link icon="groups" title="Groups" page="groups">
         {totals?.groups_behind ? <b class="warn">{whole(totals.groups_behind)} behind</b> : groups}
       </Link>
-      <Link icon="nodes" title="Nodes" page="nodes">
+      <Link icon="nodes" title="Nodes" page="nodes" alert={totals?.nodes_down ? `${whole(totals.nodes_down)} down` : undefined}>
         {totals?.node_count}
       </Link>
       {minorPages().map(([page, title]) => (

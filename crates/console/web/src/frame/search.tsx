@@ -6,6 +6,7 @@ import { usePoll } from "../api/poll";
 import type { GroupList, TopicList } from "../api/types";
 import { groupHref, href, topicHref } from "../lib/address";
 import { Dialog } from "../parts/dialog";
+import { HiddenCharacters } from "../parts/layout";
 import { moveFocus } from "../parts/table";
 import { Name } from "../parts/values";
 import { overview } from "./state";
@@ -42,6 +43,7 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
           placeholder="Topic, group or node"
           onInput={(event) => setText(event.currentTarget.value)}
         />
+        <HiddenCharacters text={text} />
         {results.map(({ kind, name, target }) => (
           <a key={kind + name} class="open row found" href={target} onClick={onClose}>
             <span class="grow cut">

@@ -6,6 +6,7 @@ import { apiAddress } from "../api/client";
 import type { Overview, Session } from "../api/types";
 import { href, parseAddress, type Query } from "../lib/address";
 import { commandLine, type Flags } from "../lib/shell";
+import { visible } from "../lib/visible";
 
 export const address = signal(parseAddress(location.hash));
 addEventListener("hashchange", () => {
@@ -79,9 +80,12 @@ export function dlog(words: string, names: string[] = [], flags: Flags = {}): st
 /** The request of a view that has no `dlog` command. */
 export function curl(path: string, body?: unknown): string | undefined {
   const url = new URL(apiAddress(path), location.href).href;
+  const { user, person } = session.value ?? {};
   return commandLine("curl", [url], {
     "--json": body ? JSON.stringify(body) : undefined,
-    "-u": session.value?.user ?? undefined,
+    "-u": user && !person ? user : undefined,
+    // A person with a token has no password.
+    "--oauth2-bearer": person ? "TOKEN" : undefined,
   });
 }
 
@@ -91,7 +95,7 @@ export const command = signal<string | undefined>(undefined);
 /** Sets the title of the tab and the command of a view. */
 export function useView(title: string, line: string | undefined): void {
   useEffect(() => {
-    document.title = `${title} · dlog`;
+    document.title = `${visible(title)} · dlog`;
     command.value = line;
   }, [title, line]);
 }

@@ -62,3 +62,28 @@ export function indentedText(text: string, maxInlineChars = 0): string {
     .map((token) => token.text)
     .join("");
 }
+
+/** An object or array that is not empty. */
+export interface Branch {
+  /** The index of its closing token, or the number of tokens if the text was cut before it. */
+  end: number;
+  /** The number of its fields or items. */
+  size: number;
+}
+
+/** The branches in the result of `indented`, by the index of their opening token. */
+export function branchesOf(tokens: Token[]): Map<number, Branch> {
+  const [branches, open] = [new Map<number, Branch>(), [] as Branch[]];
+  for (const [at, { kind, text }] of tokens.entries()) {
+    const [word, inner] = [kind === "syntax" ? text.trim() : "", open.at(-1)];
+    if (opens(word)) {
+      const branch = { end: tokens.length, size: 1 };
+      open.push(branch);
+      if (text !== word) branches.set(at, branch);
+    } else if (inner && closes(word)) {
+      inner.end = at;
+      open.pop();
+    } else if (inner && word === ",") inner.size++;
+  }
+  return branches;
+}

@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
 import { groupHref, parseAddress, topicHref } from "./address";
 import { durationText, hexOfInteger, integerOf, parsePartitions, parseWhole, rateText, sizeText, whole } from "./format";
-import { indented, isJson } from "./json";
+import { branchesOf, indented, isJson } from "./json";
 import { axisStep } from "./scale";
 import { commandLine } from "./shell";
 import { parseTime, timeText } from "./time";
@@ -34,6 +34,20 @@ test("JSON keeps its numbers and strings", () => {
   );
   expect(text("[".repeat(10_000)).length).toBeLessThan(600_000);
   expect([isJson("{x", false), isJson('{"a":"cu', true), isJson("1", false)]).toEqual([false, true, false]);
+});
+
+test("the branches of JSON are found, also in a text that was cut", () => {
+  const branches = (json: string) => [...branchesOf(indented(json))].map(([start, { end, size }]) => [start, end, size]);
+  expect(branches('{"a":[1,"],"],"b":{}}')).toEqual([
+    [0, 13, 2],
+    [3, 7, 2],
+  ]);
+  expect(branches('[[1],{"cu')).toEqual([
+    [0, 7, 2],
+    [1, 3, 1],
+    [5, 7, 1],
+  ]);
+  expect(branches("[".repeat(10_000))).toHaveLength(10_000);
 });
 
 test("the hour that is repeated at the end of summer time is never guessed", () => {

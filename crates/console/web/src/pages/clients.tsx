@@ -10,6 +10,7 @@ import { Head, Warning } from "../parts/layout";
 import { List, useList } from "../parts/list";
 import { type Column, Table } from "../parts/table";
 import { Name } from "../parts/values";
+import { ThrottledClients } from "./throttled";
 
 /** Each node measures its clients for a second. */
 export const CLIENTS_INTERVAL_MS = 10_000;
@@ -36,6 +37,7 @@ export function ClientsPage(): JSX.Element {
         title={count ? `${count}${address.value.query.filter ? " with this filter" : ""}.` : "Clients"}
         facts="The busiest are first. A client has one or two connections to each node that it uses."
       />
+      <ThrottledClients />
       <Clients list={list} empty="No connection matches." />
     </>
   );

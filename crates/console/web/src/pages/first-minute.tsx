@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
+import { useIsDisabled } from "../api/settings";
 import type { Overview } from "../api/types";
 import { dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
@@ -16,11 +17,13 @@ const TOPIC = "greetings";
 const SHOWN_RECORDS = 8;
 
 export function FirstMinute({ totals }: { totals: Overview }): JSX.Element {
-  useView("Overview", dlog("consume", [TOPIC], { "--from": "beginning" }));
+  const topic = totals.busiest[0]?.name;
+  useView("Overview", topic ? dlog("consume", [topic], { "--from": "beginning" }) : dlog("topic list"));
   const [isProducing, setIsProducing] = useState(false);
   const broker = session.value?.bootstrap ?? "127.0.0.1:9092";
-  const topic = totals.busiest[0]?.name;
+  const mustCreate = useIsDisabled("auto.create.topics.enable") && topic !== TOPIC;
   const examples = [
+    ...(mustCreate ? ([["First create the topic", `${dlog("topic create", [TOPIC])}`]] as const) : []),
     ["From a terminal", `echo hello | ${dlog("produce", [TOPIC])}`],
     ["With kcat", `echo hello | ${commandLine("kcat -P", [], { "-b": broker, "-t": TOPIC })}`],
     [

@@ -37,7 +37,7 @@ export function DeleteGroupDialog({ group, onClose }: { group: GroupDetails; onC
       isDangerous
       isBlocked={!plan || members > 0}
       prepare={prepare}
-      command={() => dlog("group delete", [id])}
+      command={() => (members > 0 ? undefined : dlog("group delete", [id]))}
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >
@@ -80,7 +80,9 @@ export function DeleteOffsetDialog({ id, row, onClose }: { id: string; row: Offs
       isDangerous
       isBlocked={committed == null}
       prepare={prepare}
-      command={() => dlog("group delete-offsets", [id], { "--topic": partitionsOf(topic, [partition]) })}
+      command={() =>
+        committed == null ? undefined : dlog("group delete-offsets", [id], { "--topic": partitionsOf(topic, [partition]) })
+      }
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >

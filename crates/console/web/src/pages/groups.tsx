@@ -53,17 +53,19 @@ export function GroupsPage(): JSX.Element {
   );
 }
 
+function FirstGroup({ topic = overview.value?.busiest[0]?.name }: { topic?: string }): JSX.Element {
+  if (!topic) return <>A group appears when its first consumer starts.</>;
+  return (
+    <>
+      A group appears when its first consumer starts: <code>{dlog("consume", [topic], { "--group": "billing" })}</code>
+    </>
+  );
+}
+
 /** All groups, or those of one topic with their lag there. */
 export function GroupTable({ topic }: { topic?: string }): JSX.Element {
   const { data, source, failure } = usePoll<GroupList>("groups", { ...listQuery(), topic, limit: PAGE_ROWS });
-  const empty = address.value.query.filter ? (
-    "No group matches the filter."
-  ) : (
-    <>
-      A group appears when its first consumer starts:{" "}
-      <code>{dlog("consume", [topic ?? "orders"], { "--group": "billing" })}</code>
-    </>
-  );
+  const empty = address.value.query.filter ? "No group matches the filter." : <FirstGroup topic={topic} />;
   return (
     <>
       <Failed action="Cannot list the groups" failure={failure} />

@@ -32,9 +32,9 @@ export function OverviewPage(): JSX.Element {
   return isFirstMinute ? <FirstMinute totals={totals} /> : <Cluster totals={totals} />;
 }
 
-/** Many laptops have a disk above the alert level. The commands of the first minute work there. */
+/** The commands of the first minute work despite a warning, such as the one for a laptop's disk above the alert level. */
 function allowsFirstMinute(problem: Problem): boolean {
-  return problem.kind === "disk" && !problem.disk.is_full;
+  return problem.kind === "configuration" || (problem.kind === "disk" && !problem.disk.is_full);
 }
 
 function nodesAre(nodes: number[], state: string): string | false {
@@ -60,14 +60,19 @@ function headline(totals: Overview): string {
     .join(" ");
 }
 
+/** The problems and the nodes count internal topics, so the totals include them too. */
+function withInternal(ofUsers: number, internal: number, noun: string): string {
+  return internal > 0 ? `${counted(ofUsers + internal, noun)} (${whole(internal)} internal)` : counted(ofUsers, noun);
+}
+
 function Cluster({ totals }: { totals: Overview }): JSX.Element {
   useView("Overview", dlog("cluster status"));
   const { name, traffic, size, groups } = TOPIC_COLUMNS;
   const columns = [name, traffic, SINCE_OPENED, size, groups].map((column) => ({ ...column, sort: undefined }));
   const counts = [
     counted(totals.node_count, "node"),
-    counted(totals.topic_count, "topic"),
-    counted(totals.partition_count, "partition"),
+    withInternal(totals.topic_count, totals.internal_topic_count, "topic"),
+    withInternal(totals.partition_count, totals.internal_partition_count, "partition"),
   ];
   const safety = totals.node_count === totals.nodes.length ? [safetyText(totals.nodes)] : [];
   return (
@@ -79,7 +84,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
         <div class="stack">
           <Problems totals={totals} />
           <Plots totals={totals} />
-          <Panel title="Busiest topics and their groups" tools={<a href="#/topics">All {whole(totals.topic_count)}</a>}>
+          <Panel title="Busiest topics and their groups" tools={<a href="#/topics">All topics</a>}>
             <Table
               label="Busiest topics"
               columns={columns}

@@ -2,15 +2,18 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import type { Affected, Overview, Problem } from "../api/types";
+import { dlog } from "../frame/state";
 import { groupHref, href, topicHref } from "../lib/address";
 import { counted, sizeText, whole } from "../lib/format";
 import { Panel } from "../parts/layout";
 import { Flag, isPartial, lagText, Name } from "../parts/values";
+import { DownAdvice } from "./nodes/advice";
 
 interface Finding {
   title: ComponentChildren;
   text: ComponentChildren;
-  target?: string;
+  /** The page with the evidence: the list of nodes by default, or none. */
+  target?: string | null;
   isBad?: boolean;
 }
 
@@ -21,6 +24,10 @@ function ofPartitions({ partitions, topics, topic }: Affected, state: string, te
     text: topics > 1 ? `${text} Internal topics count here, too.` : text,
     target: topics > 1 ? href(["topics"], { sort: "problems", internal: true }) : topicHref(topic, "partitions"),
   };
+}
+
+function command(words: string, ...names: string[]): JSX.Element {
+  return <code key={words}>{dlog(words, names)}</code>;
 }
 
 function finding(problem: Problem): Finding {
@@ -38,17 +45,26 @@ function finding(problem: Problem): Finding {
     case "under_replicated":
       return ofPartitions(problem, "a replica that is not in sync", "Clients are served with fewer copies.");
     case "missing_replicas":
-      return ofPartitions(
-        problem,
-        "fewer replicas than the rest of the topic",
-        "dlog cluster status prints the command that adds them.",
-      );
+      return {
+        ...ofPartitions(problem, "fewer replicas than the rest of the topic", ""),
+        text: [command("cluster status"), " prints the command that adds them."],
+      };
     case "halted": {
-      const text = `Offloaded records cannot be read, and the disks fill. dlog remote status shows the cause, and dlog remote repair ${problem.topic} repairs it.`;
+      const text = [
+        "Offloaded records cannot be read, and the disks fill. ",
+        command("remote status"),
+        " shows the cause, and ",
+        command("remote repair", problem.topic),
+        " repairs it.",
+      ];
       return { ...ofPartitions(problem, "halted tiered storage", ""), text, isBad: true };
     }
     case "lost_segments": {
-      const text = `Their objects are missing or damaged, and consumers stop there. Restore the objects, or run dlog remote forget ${problem.topic}.`;
+      const text = [
+        "Their objects are missing or damaged, and consumers stop there. Restore the objects, or run ",
+        command("remote forget", problem.topic),
+        ".",
+      ];
       return { ...ofPartitions(problem, "lost offloaded records", ""), text, isBad: true };
     }
     case "mirror_stopped":
@@ -61,7 +77,7 @@ function finding(problem: Problem): Finding {
     case "node_down":
       return {
         title: `Node ${problem.node} is down.`,
-        text: `Restart it, or check its log. If it is permanently lost, run dlog cluster remove ${problem.node}.`,
+        text: <DownAdvice node={problem.node} />,
         target: href(["nodes", "failover"], { node: problem.node }),
         isBad: true,
       };
@@ -84,7 +100,7 @@ function finding(problem: Problem): Finding {
     case "offline_replicas":
       return {
         title: `Node ${problem.node} cannot use ${counted(problem.replicas, "replica")}.`,
-        text: "dlog cluster status shows the reasons.",
+        text: [command("cluster status"), " shows the reasons."],
         isBad: true,
       };
     case "storage_faults":
@@ -101,6 +117,8 @@ function finding(problem: Problem): Finding {
         target: groupHref(problem.group),
       };
     }
+    case "configuration":
+      return { title: "Check the configuration.", text: problem.message, target: null };
   }
 }
 
@@ -120,6 +138,11 @@ export function findingCount({ problem_count, groups_behind }: Overview): number
   return groups_behind > MAX_SINGLE_GROUPS ? Math.max(1, problem_count - groups_behind + 1) : problem_count;
 }
 
+function keyOf(problem: Problem): string {
+  if (problem.kind === "configuration") return problem.kind + problem.message;
+  return problem.kind + ("node" in problem ? problem.node : "group" in problem ? problem.group : "");
+}
+
 export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
   if (totals.problem_count === 0) return null;
   const isFolded = totals.groups_behind > MAX_SINGLE_GROUPS;
@@ -131,15 +154,16 @@ export function Problems({ totals }: { totals: Overview }): JSX.Element | null {
       {shown.map((problem) => {
         const isMany = isFolded && problem === worst;
         const { title, text, target = "#/nodes", isBad } = isMany ? ofManyGroups(totals.groups_behind, worst) : finding(problem);
-        const key = problem.kind + ("node" in problem ? problem.node : "group" in problem ? problem.group : "");
         return (
-          <div key={key} class="item row problem">
+          <div key={keyOf(problem)} class="item row problem">
             <p class="grow">
               <Flag isBad={isBad}>{title}</Flag> <span class="dim">{text}</span>
             </p>
-            <a class="button small main open" href={target}>
-              {problem.kind === "group_behind" && !isMany ? "Why?" : "Show"}
-            </a>
+            {target && (
+              <a class="button small main open" href={target}>
+                {problem.kind === "group_behind" && !isMany ? "Why?" : "Show"}
+              </a>
+            )}
           </div>
         );
       })}

@@ -98,7 +98,7 @@ export function QueueSettings({ queue: { settings } }: { queue: QueueSummary }):
       <footer class="dim">
         {settings.length === 0
           ? "Viewing the settings requires DESCRIBE_CONFIGS on the group."
-          : "The command dlog group config changes them."}
+          : "The command dlog group config GROUP --set NAME=VALUE changes them."}
       </footer>
     </Panel>
   );

@@ -105,7 +105,7 @@ export function ResetDialog({ group, undo, onClose }: { group: GroupDetails; und
       title={undo ? `${undo.isUndone ? "Redo" : "Undo"} the reset` : "Reset offsets"}
       submit={undo ? "Restore offsets" : "Reset offsets"}
       prepare={prepare}
-      command={() => (undo ? undefined : commandOf(id, requestOf(choice), group.topics))}
+      command={() => (undo || members > 0 ? undefined : commandOf(id, requestOf(choice), group.topics))}
       isBlocked={members > 0 || moves.length === 0}
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}

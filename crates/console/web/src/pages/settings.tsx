@@ -11,13 +11,13 @@ import { blockedBy, Field } from "../parts/dialog";
 import { Action, Failed, Head, Panel, Pick, Warning } from "../parts/layout";
 import { SettingDialog } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
-import { SettingValue } from "../parts/values";
+import { SettingName, SettingValue } from "../parts/values";
 
 const INTERVAL_MS = 10_000;
 const ORIGINS = { node: "set for this node", cluster: "set for all nodes", start: "set at startup", default: "default" };
 
 const COLUMNS: Column<NodeSetting>[] = [
-  { title: "Setting", class: "title", cell: (it) => <code>{it.name}</code> },
+  { title: "Setting", class: "setting", cell: (it) => <SettingName of={it.name} /> },
   {
     title: "Value",
     class: "text",

@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { change, readIfExists, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
+import { useIsDisabled } from "../api/settings";
 import type { ClientList, GroupList, NewTopic, TopicChange, TopicDetails } from "../api/types";
 import { dlog, goTo, session } from "../frame/state";
 import { topicHref } from "../lib/address";
@@ -168,21 +169,26 @@ export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element
     },
   });
   const bytes = topic?.summary?.bytes;
+  const isDisabled = useIsDisabled("delete.topic.enable");
   return (
     <ChangeDialog
       title="Delete the topic"
       submit="Delete"
       isDangerous
-      isBlocked={!isConfirmed}
+      isBlocked={!isConfirmed || isDisabled}
       prepare={prepare}
-      command={() => dlog("topic delete", [name])}
+      command={() => (isDisabled ? undefined : dlog("topic delete", [name]))}
       onClose={onClose}
     >
       <p>
         This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${sizeText(bytes)})`}, and the offsets of
         its groups.
       </p>
-      <ConfirmTopic name={name} onConfirm={setIsConfirmed} />
+      {isDisabled ? (
+        <Warning>Topics cannot be deleted, because delete.topic.enable is false.</Warning>
+      ) : (
+        <ConfirmTopic name={name} onConfirm={setIsConfirmed} />
+      )}
     </ChangeDialog>
   );
 }

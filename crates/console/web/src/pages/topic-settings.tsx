@@ -8,7 +8,7 @@ import { Field, lacks, noController } from "../parts/dialog";
 import { Action, Failed, Panel, Warning } from "../parts/layout";
 import { SettingDialog } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
-import { SettingValue } from "../parts/values";
+import { SettingName, SettingValue } from "../parts/values";
 import { RetentionPlan } from "./trim";
 
 const INTERVAL_MS = 5000;
@@ -27,14 +27,14 @@ export function SettingsTab({ topic: { name, missing_rights } }: { topic: TopicD
   const rows = (data?.settings ?? []).filter((it) => it.name.includes(filter)).sort((one, other) => rank(one) - rank(other));
   const blocked = lacks(missing_rights, "ALTER_CONFIGS", "topic") ?? noController();
   const columns: Column<SettingRow>[] = [
-    { title: "Setting", cell: (setting) => <code>{setting.name}</code> },
+    { title: "Setting", class: "setting", cell: (setting) => <SettingName of={setting.name} /> },
     {
       title: "Value",
       class: "text",
       cell: (setting) => <SettingValue name={setting.name} value={setting.value} />,
     },
     { title: "Origin", cell: (setting) => (setting.is_set ? <b>this topic</b> : "default") },
-    { title: "Description", class: "text minor dim", cell: (setting) => setting.help },
+    { title: "Description", class: "prose minor dim", cell: (setting) => setting.help },
     {
       title: "Change",
       cell: (setting) => (

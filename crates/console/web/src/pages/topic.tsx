@@ -4,10 +4,11 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
-import type { PartitionRow, TopicDetails } from "../api/types";
+import type { PartitionRow, TopicDetails, TopicSettings } from "../api/types";
 import { address, dlog, overview, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, rateText } from "../lib/format";
+import { cleanupText, isProtected, PROTECTION, type TopicConfig } from "../lib/topic";
 import { blockedBy, lacks, noController } from "../parts/dialog";
 import { Action, Failed, Head, Panel, Tabs } from "../parts/layout";
 import { type Column, Pager, Table } from "../parts/table";
@@ -26,16 +27,35 @@ import { TrimDialog } from "./trim";
 
 const TABS = ["Records", "Timeline", "Partitions", "Groups", "Clients", "Settings"];
 const PAGE_PARTITIONS = 100;
+const CONFIG_INTERVAL_MS = 10_000;
+
+interface TopicProps {
+  topic: TopicDetails;
+  /** Unknown without DESCRIBE_CONFIGS on the topic. */
+  config?: TopicConfig;
+}
+
+function useConfig(topic: TopicDetails | undefined): TopicConfig | undefined {
+  const path = topic && !topic.missing_rights.includes("DESCRIBE_CONFIGS") ? topicPath(topic.name, "/settings") : undefined;
+  const { data } = usePoll<TopicSettings>(path, undefined, CONFIG_INTERVAL_MS);
+  return path && data ? Object.fromEntries(data.settings.map(({ name, value }) => [name, value])) : undefined;
+}
+
+/** The reason why neither the topic nor its records can be deleted. */
+function undeletable({ topic, config }: TopicProps): string | undefined {
+  return lacks(topic.missing_rights, "DELETE", "topic") ?? (config && isProtected(config) ? "The topic is protected" : undefined);
+}
 
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const { data, failure } = usePoll<TopicDetails>(topicPath(name), { limit: 0 });
+  const config = useConfig(data);
   const [isDeleting, setIsDeleting] = useState(false);
   const [isProducing, setIsProducing] = useState(false);
   return (
     <>
       <Head
         title={<Name of={name} />}
-        facts={data && [<Facts key="facts" topic={data} />, <SubjectLinks key="subjects" topic={name} />]}
+        facts={data && [<Facts key="facts" topic={data} config={config} />, <SubjectLinks key="subjects" topic={name} />]}
       >
         {data && (
           <Action
@@ -47,38 +67,46 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
           </Action>
         )}
         {data && (
-          <Action blocked={lacks(data.missing_rights, "DELETE", "topic") ?? noController()} onClick={() => setIsDeleting(true)}>
+          <Action blocked={undeletable({ topic: data, config }) ?? noController()} onClick={() => setIsDeleting(true)}>
             Delete…
           </Action>
         )}
       </Head>
       <Failed action="Cannot show the topic" failure={failure} />
       {data && <Tabs label="Topic tabs" tabs={TABS.map((it) => [it, topicHref(name, it.toLowerCase())])} current={tab} />}
-      {data && <Tab key={data.id} topic={data} tab={tab} />}
+      {data && <Tab key={data.id} topic={data} config={config} tab={tab} />}
       {isProducing && <ProduceDialog topic={name} onClose={() => setIsProducing(false)} />}
       {isDeleting && <DeleteDialog name={name} shown={data} onClose={() => setIsDeleting(false)} />}
     </>
   );
 }
 
-function Facts({ topic: { summary, partition_count } }: { topic: TopicDetails }): JSX.Element {
+function Facts({ topic: { name, summary, partition_count }, config }: TopicProps): JSX.Element {
   if (!summary) return <>{counted(partition_count, "partition")}</>;
   return (
     <>
       {counted(partition_count, "partition")} · {counted(summary.replicas, "replica")} · <TopicState topic={summary} /> · size{" "}
       <TopicSize topic={summary} />
       {summary.traffic && ` · ${rateText(summary.traffic.records_in)} records a second`}
+      {config && ` · ${cleanupText(config)}`}
+      {config &&
+        isProtected(config) && [
+          " · ",
+          <a key="protection" href={topicHref(name, "settings", { filter: PROTECTION })}>
+            protected from deletion
+          </a>,
+        ]}
     </>
   );
 }
 
-function Tab({ topic, tab }: { topic: TopicDetails; tab: string }): JSX.Element {
-  if (tab === "partitions") return <PartitionsTab topic={topic} />;
+function Tab({ topic, config, tab }: TopicProps & { tab: string }): JSX.Element {
+  if (tab === "partitions") return <PartitionsTab topic={topic} config={config} />;
   if (tab === "timeline") return <TimelineTab topic={topic} />;
   if (tab === "groups") return <GroupsTab name={topic.name} />;
   if (tab === "clients") return <ClientsTab name={topic.name} />;
   if (tab === "settings") return <SettingsTab topic={topic} />;
-  return <RecordsTab topic={topic} />;
+  return <RecordsTab topic={topic} config={config} />;
 }
 
 function InSync({ row }: { row: PartitionRow }): JSX.Element {
@@ -101,7 +129,7 @@ const TIERED_COLUMNS: Column<PartitionRow>[] = [
   },
 ];
 
-function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
+function PartitionsTab({ topic, config }: TopicProps): JSX.Element {
   const { name, missing_rights } = topic;
   useView(name, dlog("topic describe", [name]));
   const { data, source } = usePoll<TopicDetails>(topicPath(name), { after: address.value.query.after, limit: PAGE_PARTITIONS });
@@ -134,7 +162,7 @@ function PartitionsTab({ topic }: { topic: TopicDetails }): JSX.Element {
   if (Number(overview.value?.node_count) > 1) columns.push(move);
   const tools = (
     <>
-      <Action blocked={lacks(missing_rights, "DELETE", "topic")} onClick={() => setDialog("trim")}>
+      <Action blocked={undeletable({ topic, config })} onClick={() => setDialog("trim")}>
         Delete records…
       </Action>
       <Action blocked={lacks(missing_rights, "ALTER", "topic") ?? noController()} onClick={() => setDialog("grow")}>

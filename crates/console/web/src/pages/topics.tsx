@@ -101,7 +101,8 @@ export function TopicsPage(): JSX.Element {
   const { data, source, failure } = usePoll<TopicList>("topics", { ...listQuery(), internal, limit: PAGE_ROWS });
   const [isCreating, setIsCreating] = useState(false);
   const blocked = session.value?.may_create_topics ? noController() : "Needs CREATE on the cluster or on a topic";
-  const empty = filter ? "No topic matches the filter." : <code>{dlog("topic create", ["orders"])}</code>;
+  const first = blocked ? "No topics are visible to you." : <code>{dlog("topic create", ["orders"])}</code>;
+  const empty = filter ? "No topic matches the filter." : first;
   const tools = (
     <>
       <FilterInput label="Filter topics" />

@@ -5,8 +5,9 @@ import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "pr
 import { Failure } from "../api/client";
 import { pause, reloadAll } from "../api/poll";
 import { notice, overview, session } from "../frame/state";
+import { hiddenExcerpt } from "../lib/visible";
 import { Icon } from "./icon";
-import { Copy, Failed, Warning } from "./layout";
+import { Copy, Failed, HiddenCharacters, Warning } from "./layout";
 
 const CHECK_PAUSE_MS = 1000;
 
@@ -168,14 +169,23 @@ export function ChangeDialog(props: ChangeProps): JSX.Element {
 }
 
 export function Field({ label, hint, children }: { label: string; hint?: string; children: ComponentChildren }): JSX.Element {
+  const element = useRef<HTMLDivElement | null>(null);
+  const [unusualText, setUnusualText] = useState("");
+  const inspect = (): void => {
+    const control = element.current?.querySelector<HTMLInputElement>("textarea, input:not([type=password])");
+    // Ordinary text causes no render.
+    setUnusualText(control && hiddenExcerpt(control.value) ? control.value : "");
+  };
+  useEffect(inspect);
   return (
-    <div class="field">
+    <div class="field" ref={element} onInput={inspect}>
       {/* biome-ignore lint/a11y/noLabelWithoutControl: the children are the control */}
       <label>
         <span>{label}</span>
         {children}
       </label>
       {hint && <small>{hint}</small>}
+      <HiddenCharacters text={unusualText} />
     </div>
   );
 }

@@ -5,6 +5,7 @@ import { useId, useState } from "preact/hooks";
 import type { Failure } from "../api/client";
 import { olderNodes, overview, session } from "../frame/state";
 import { sentence } from "../lib/format";
+import { hiddenExcerpt } from "../lib/visible";
 import { Icon } from "./icon";
 import { Flag } from "./values";
 
@@ -62,6 +63,17 @@ export function Warning({ children }: { children: ComponentChildren }): JSX.Elem
     <p class="note warn">
       <Icon name="warn" /> {children}
     </p>
+  );
+}
+
+/** An input keeps its exact text, so it cannot show hidden characters as symbols. This note does. */
+export function HiddenCharacters({ text }: { text: string }): JSX.Element | null {
+  const excerpt = hiddenExcerpt(text);
+  if (!excerpt) return null;
+  return (
+    <Warning>
+      This text contains hidden characters: <bdi>{excerpt}</bdi>
+    </Warning>
   );
 }
 

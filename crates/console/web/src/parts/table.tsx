@@ -6,6 +6,7 @@ import type { Page } from "../api/types";
 import { address, setQuery } from "../frame/state";
 import type { Query } from "../lib/address";
 import { whole } from "../lib/format";
+import { HiddenCharacters } from "./layout";
 
 export interface Column<T> {
   title: string;
@@ -95,13 +96,16 @@ export function FilterInput({ label }: { label: string }): JSX.Element {
   const set = (text: string): void => setQuery({ filter: text || null, after: null }, true);
   const value = address.value.query.filter ?? "";
   return (
-    <input
-      type="search"
-      aria-label={label}
-      placeholder={label}
-      value={value}
-      onInput={(event) => set(event.currentTarget.value)}
-    />
+    <>
+      <input
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        value={value}
+        onInput={(event) => set(event.currentTarget.value)}
+      />
+      <HiddenCharacters text={value} />
+    </>
   );
 }
 

@@ -80,6 +80,11 @@ function meaning(name: string, value: string | null | undefined): string | undef
   return name.endsWith(".bytes") ? sizeText(Number(value)) : undefined;
 }
 
+/** The name of a setting. A long one wraps after a dot. */
+export function SettingName({ of }: { of: string }): JSX.Element {
+  return <code>{of.split(/(?<=\.)/).map((word, at) => [word, <wbr key={at} />])}</code>;
+}
+
 export function SettingValue({ name, value }: { name: string; value: string | null | undefined }): JSX.Element {
   const text = meaning(name, value);
   return (

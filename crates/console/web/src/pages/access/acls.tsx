@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, now, read } from "../../api/client";
 import type { Acl, AclList, Denial, DenialList } from "../../api/types";
-import { dlog, useView } from "../../frame/state";
+import { dlog, session, useView } from "../../frame/state";
 import { durationText, whole } from "../../lib/format";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
@@ -58,12 +58,14 @@ async function exists(acl: Acl): Promise<boolean> {
 }
 
 export function Acls(): JSX.Element {
-  useView("ACLs", dlog("acl list"));
   const list = useList<AclList>("acls");
   const [isAdding, setIsAdding] = useState(false);
   const [removed, setRemoved] = useState<Acl>();
   const mode = list.data?.mode;
-  const blocked = mode === "off" ? "Needs dlog acl mode watch, or on" : blockedBy("ALTER");
+  // The cluster refuses to list ACLs while they are off, and only an authenticated super user can turn them on.
+  useView("ACLs", dlog(mode === "off" ? "acl mode" : "acl list"));
+  const howToEnable = session.value?.has_logins ? "A super user must run dlog acl mode watch, or on" : "Needs authentication";
+  const blocked = mode === "off" ? howToEnable : blockedBy("ALTER");
   const remove = (acl: Acl): JSX.Element => (
     <Action blocked={blocked} onClick={() => setRemoved(acl)}>
       Remove…
@@ -93,6 +95,11 @@ export function Acls(): JSX.Element {
       {mode === "watch" && (
         <Warning>ACLs are not enforced: the mode is watch. The list of denials shows what they would refuse.</Warning>
       )}
+      {list.data?.warnings?.map((warning) => (
+        <Warning key={warning}>
+          <Name of={warning} />
+        </Warning>
+      ))}
       <List what="ACLs" list={list} tools={add}>
         <Table
           label="ACLs"
@@ -178,9 +185,9 @@ export function Denials(): JSX.Element {
   const list = useList<DenialList>("denials");
   const [allowed, setAllowed] = useState<Acl>();
   // A client chooses the name in a denial, and `*` in an ACL would allow all resources.
-  const allow = ({ principal, operation, resource_type, name }: Denial): JSX.Element => (
+  const allow = ({ principal, operation, resource_type, name, denied_by }: Denial): JSX.Element => (
     <Action
-      blocked={name === "*" ? "An ACL for * allows all names" : blockedBy("ALTER")}
+      blocked={denied_by ? "No ALLOW overrides a DENY" : name === "*" ? "An ACL for * allows all names" : blockedBy("ALTER")}
       onClick={() => setAllowed({ ...NEW_ACL, principal, operation, resource_type, name })}
     >
       Allow…
@@ -193,6 +200,7 @@ export function Denials(): JSX.Element {
       class: "wide",
       cell: (denial) => [`${denial.operation} on ${denial.resource_type} `, <Name key="name" of={denial.name} />],
     },
+    { title: "Cause", cell: (denial) => (denial.denied_by ? <Name of={denial.denied_by} /> : "No ACL allows it") },
     { title: "Host", class: "minor", cell: (denial) => denial.host },
     { title: "Count", class: "number", cell: (denial) => whole(denial.count) },
     { title: "Last", class: "number", cell: (denial) => `${durationText(now() - Number(denial.last_ms))} ago` },

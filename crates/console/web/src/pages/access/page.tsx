@@ -21,7 +21,7 @@ export function AccessPage({ tab }: { tab: string }): JSX.Element {
         facts={
           has_logins
             ? "The console has the same permissions as a Kafka client of this user."
-            : "dlog cluster secure writes the files for TLS and authentication."
+            : "dlog cluster secure DIR writes the files for TLS and authentication."
         }
       />
       <Tabs label="Access tabs" tabs={TABS.map((it) => [it, href(["access", it.toLowerCase()])])} current={tab} />

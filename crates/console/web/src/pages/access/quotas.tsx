@@ -5,10 +5,11 @@ import type { Quota, QuotaList } from "../../api/types";
 import { dlog, useView } from "../../frame/state";
 import { parseSize, sizeText } from "../../lib/format";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
-import { Action } from "../../parts/layout";
+import { Action, Warning } from "../../parts/layout";
 import { List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
+import { ThrottledClients } from "../throttled";
 
 const LIMITS = [
   "producer_byte_rate",
@@ -68,6 +69,11 @@ export function Quotas(): JSX.Element {
   ];
   return (
     <>
+      {list.data?.warnings?.map((warning) => (
+        <Warning key={warning}>
+          <bdi>{warning}</bdi>
+        </Warning>
+      ))}
       <List what="quotas" list={list} tools={open("Set quota…")}>
         <Table
           label="Quotas"
@@ -78,6 +84,7 @@ export function Quotas(): JSX.Element {
           empty="No quota is listed."
         />
       </List>
+      <ThrottledClients />
       {dialog && <QuotaDialog quota={dialog.quota} onClose={() => setDialog(undefined)} />}
     </>
   );

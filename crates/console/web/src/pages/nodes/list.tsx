@@ -25,14 +25,18 @@ const ORDERS: Record<string, (node: NodeRow) => number> = {
 
 const COLUMNS: Column<NodeRow>[] = [
   { title: "Node", sort: "name", cell: (node) => <b>node {node.id}</b> },
-  { title: "State", cell: (node) => <NodeState node={node} /> },
-  { title: "Address", class: "minor", cell: (node) => <code>{[node.address, node.rack].filter(Boolean).join(" · ")}</code> },
+  { title: "State", class: "short-text", cell: (node) => <NodeState node={node} /> },
+  {
+    title: "Address",
+    class: "short-text minor",
+    cell: (node) => <code>{[node.address, node.rack].filter(Boolean).join(" · ")}</code>,
+  },
   { title: "Leads", sort: "leads", class: "number", cell: (node) => <Num of={node.leads} /> },
   { title: "In sync", sort: "replicas", class: "number", cell: (node) => `${whole(node.in_sync)} of ${whole(node.replicas)}` },
   { title: "Records/s", sort: "traffic", class: "number minor", cell: (node) => <Rate of={node.records_in} /> },
   { title: "Size", sort: "size", class: "number minor", cell: (node) => <Size of={node.bytes} /> },
   { title: "Disk", cell: (node) => <DiskUse node={node} /> },
-  { title: "Safe to stop", class: "text", cell: safety },
+  { title: "Safe to stop", class: "short-text", cell: safety },
 ];
 
 function safety({ state, reasons_to_keep: reasons }: NodeRow): JSX.Element | string {
@@ -81,7 +85,7 @@ export function safetyText(nodes: NodeRow[]): string {
   const serving = nodes.filter((node) => node.state === "serving");
   const safe = serving.filter((node) => node.reasons_to_keep?.length === 0);
   if (nodes.length === 1) return "no other node has a copy";
-  if (serving.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop checks a node";
+  if (serving.some((node) => !node.reasons_to_keep)) return "dlog cluster safe-to-stop NODE checks a node";
   if (safe.length === 0) return "no node is safe to stop";
   return safe.length === serving.length
     ? "any one node is safe to stop"

@@ -25,14 +25,15 @@ export function RemoveDialog({ node, onClose }: Props): JSX.Element {
     isMade: async () => (await readIfExists<RemovalPlan>(path))?.is_leaving !== false,
     done: () => `The removal of node ${node} has begun. Its process can be stopped when it has left this list.`,
   });
+  const isBlocked = !plan || plan.is_leaving || plan.refusal != null;
   return (
     <ChangeDialog
       title={`Remove node ${node}`}
       submit="Remove"
       isDangerous
-      isBlocked={!plan || plan.is_leaving || plan.refusal != null}
+      isBlocked={isBlocked}
       prepare={prepare}
-      command={() => dlog("cluster remove", [String(node)])}
+      command={() => (isBlocked ? undefined : dlog("cluster remove", [String(node)]))}
       onConflict={() => setConflicts(conflicts + 1)}
       onClose={onClose}
     >

@@ -87,6 +87,9 @@ export function Details({ topic, id, listed, blocked, onProduce, onSend }: Props
             <Action blocked={tooLarge} onClick={() => onSend(record)}>
               Send to…
             </Action>
+            {record.key && !record.key.is_cut && (
+              <a href={href(["follow"], { ...followed(record.key), origin: topic, from: dayBefore(record) })}>Follow this key</a>
+            )}
           </footer>
         )}
       </Panel>
@@ -127,19 +130,6 @@ function Parts({ topic, record }: { topic: string; record: ShownRecord }): JSX.E
       </p>
       <Failed action="Cannot download the record" failure={failure} />
       <Part topic={topic} record={record} part="key" />
-      {record.key && !record.key.is_cut && (
-        <p class="item">
-          <a
-            href={href(["follow"], {
-              ...followed(record.key),
-              origin: topic,
-              from: dayBefore(record),
-            })}
-          >
-            Follow this key through other topics
-          </a>
-        </p>
-      )}
       <Part topic={topic} record={record} part="value" />
       {record.header_count > 0 && <Headers topic={topic} preview={record} />}
     </>

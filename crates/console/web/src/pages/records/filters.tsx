@@ -10,7 +10,7 @@ import { parseComparison, wordsOf } from "../../lib/comparison";
 import { hexOfInteger, parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime, timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
-import { Failed } from "../../parts/layout";
+import { Failed, HiddenCharacters } from "../../parts/layout";
 import { Name } from "../../parts/values";
 import { filterOf, MAX_PARTITIONS, type Params } from "./query";
 
@@ -131,6 +131,7 @@ export function Filters({ params }: { params: Params }): JSX.Element {
         )}
         <button type="submit">Add filter</button>
       </form>
+      <HiddenCharacters text={text} />
       <Failed action="The filter is not set" failure={failure} />
     </>
   );

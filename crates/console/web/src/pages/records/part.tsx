@@ -7,8 +7,8 @@ import { useOnce } from "../../api/poll";
 import { versionWithId } from "../../api/registry";
 import type { DecodedPreview, Preview, ShownRecord } from "../../api/types";
 import { hexOf, integerOf, sentence, sizeText } from "../../lib/format";
-import { indented, isJson } from "../../lib/json";
-import { Tokens } from "../../parts/json";
+import { isJson } from "../../lib/json";
+import { JsonTree } from "../../parts/json";
 import { Copy, Failed, Pick, saveFile, Warning } from "../../parts/layout";
 import { VersionLink } from "../schemas/links";
 import { readDecoded, recordPath } from "./save";
@@ -77,9 +77,11 @@ function firstView(preview: Preview): View {
   return canShow(preview, "json") ? "json" : "text";
 }
 
-function Content({ text, hex, view }: { text: string; hex: string; view: View }): JSX.Element {
-  if (view === "json") return <Tokens of={indented(text)} />;
-  return <>{view === "text" ? text : hex.replace(/../g, "$& ").trimEnd()}</>;
+function Content({ part, text, hex, view }: { part: PartName; text: string; hex: string; view: View }): JSX.Element {
+  // A long key scrolls, so the keyboard must be able to reach it.
+  const attributes = { "data-part": part, tabIndex: part === "key" ? 0 : undefined };
+  if (view === "json") return <JsonTree text={text} {...attributes} />;
+  return <pre {...attributes}>{view === "text" ? text : hex.replace(/../g, "$& ").trimEnd()}</pre>;
 }
 
 /** The preview with all of its decoded JSON, or with all of its bytes. */
@@ -137,14 +139,6 @@ function Filled({ first, ...props }: Props & { first: Preview }): JSX.Element {
         </Warning>
       )}
       {decoded && <Origin topic={topic} part={part} decoded={decoded} />}
-      <pre data-part={part}>
-        <Content text={text} hex={hex} view={view} />
-      </pre>
-      {number && (
-        <p class="dim">
-          As a big-endian integer: <code>{number}</code>
-        </p>
-      )}
       {is_cut && (
         <p class="dim">
           These are the first 2 KiB.{" "}
@@ -153,6 +147,12 @@ function Filled({ first, ...props }: Props & { first: Preview }): JSX.Element {
               Show all
             </button>
           )}
+        </p>
+      )}
+      <Content part={part} text={text} hex={hex} view={view} />
+      {number && (
+        <p class="dim">
+          As a big-endian integer: <code>{number}</code>
         </p>
       )}
       <Failed action={`Cannot read the ${part}`} failure={failure} />

@@ -28,6 +28,7 @@ function progressText(answer: RecordAnswer, order: Order): string {
     return Number(answer.remaining) > 0
       ? `The tail is ${counted(answer.remaining, "offset")} behind.`
       : "The tail is at the end.";
+  if (answer.cursor === null && Number(answer.total) === 1) return "The only offset is read.";
   if (answer.cursor === null) return `All ${counted(answer.total, "offset")} are read.`;
   const done = String(BigInt(answer.total) - BigInt(answer.remaining));
   const time =

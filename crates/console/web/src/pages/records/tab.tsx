@@ -6,6 +6,7 @@ import { Failure, now } from "../../api/client";
 import type { RecordQuery, ShownRecord, TopicDetails } from "../../api/types";
 import { address, dlog, session, setQuery, useView } from "../../frame/state";
 import { whole } from "../../lib/format";
+import { checksRecords, isCompacted, type TopicConfig } from "../../lib/topic";
 import { lacks } from "../../parts/dialog";
 import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Details } from "./details";
@@ -27,7 +28,7 @@ const ORDERS = [
   ["live", "Live tail"],
 ] as const;
 
-export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
+export function RecordsTab({ topic, config }: { topic: TopicDetails; config?: TopicConfig }): JSX.Element {
   const params = address.value.query;
   // A time such as -10m is read once, and not again when a record is opened.
   const query = useMemo(() => {
@@ -43,22 +44,36 @@ export function RecordsTab({ topic }: { topic: TopicDetails }): JSX.Element {
       {query instanceof Failure ? (
         <Failed action="The URL contains an invalid filter" failure={query} />
       ) : (
-        <Records topic={topic} query={{ ...query, schemas: pastedSchemas(topic.name) }} params={params} />
+        <Records
+          topic={topic}
+          example={produceExample(topic, config)}
+          query={{ ...query, schemas: pastedSchemas(topic.name) }}
+          params={params}
+        />
       )}
     </>
   );
 }
 
-function emptyText(topic: string, { answer }: Reader, query: RecordQuery): JSX.Element | string {
+/** A command that writes a first record, if the topic is known to accept it. */
+function produceExample({ name, summary, missing_rights }: TopicDetails, config?: TopicConfig): string | undefined {
+  if (!summary || summary.is_internal || summary.mirror || missing_rights.includes("WRITE")) return undefined;
+  if (!config || checksRecords(config)) return undefined;
+  if (isCompacted(config)) return `echo key:hello | ${dlog("produce", [name], { "--key-separator": ":" })}`;
+  return `echo hello | ${dlog("produce", [name])}`;
+}
+
+function emptyText({ answer }: Reader, query: RecordQuery, example?: string): JSX.Element | string {
   if (query.order === "live") return "Waiting for new records.";
   if (answer?.cursor !== null) return answer ? "No match so far." : " ";
   if (query.filters?.some((it) => it.field === "value" && validFilter(`json:${it.text}`, "")))
     return "No record contains this text. To compare a field, choose the filter “JSON field”.";
   if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions)
     return "No record matches.";
+  if (!example) return "The topic has no records.";
   return (
     <>
-      The topic has no records: <code>echo hello | {dlog("produce", [topic])}</code>
+      The topic has no records: <code>{example}</code>
     </>
   );
 }
@@ -101,10 +116,12 @@ function SelectAll({ reader, isLive, onSelect }: SelectAllProps): JSX.Element | 
 
 function Records({
   topic: { name, missing_rights },
+  example,
   query,
   params,
 }: {
   topic: TopicDetails;
+  example?: string;
   query: RecordQuery;
   params: Params;
 }): JSX.Element {
@@ -138,13 +155,15 @@ function Records({
           </>
         )}
         <span class="grow" />
-        <SchemaButton topic={name} />
-        <button type="button" onClick={reader.restart}>
-          Reload
-        </button>
-        <button type="button" disabled={reader.count === 0 || saving === "busy" || Boolean(unreadable)} onClick={save}>
-          Save results
-        </button>
+        <span class="row">
+          <SchemaButton topic={name} />
+          <button type="button" onClick={reader.restart}>
+            Reload
+          </button>
+          <button type="button" disabled={reader.count === 0 || saving === "busy" || Boolean(unreadable)} onClick={save}>
+            Save results
+          </button>
+        </span>
       </div>
       {selection.records.size >= MAX_ROWS && (reader.answer?.cursor || reader.count > MAX_ROWS) && (
         <Warning>The console keeps {whole(MAX_ROWS)} records, and the search may have more. Narrow it by time or offset.</Warning>
@@ -158,7 +177,7 @@ function Records({
         </Status>
       )}
       {!unreadable && (
-        <div class={params.record ? "columns with-record" : undefined}>
+        <>
           <Panel>
             <RecordTable
               topic={name}
@@ -167,7 +186,7 @@ function Records({
               source={reader.source}
               selected={selection.records}
               onSelect={session.value?.is_read_only ? undefined : selection.toggle}
-              empty={emptyText(name, reader, query)}
+              empty={emptyText(reader, query, example)}
             />
           </Panel>
           {params.record && (
@@ -181,7 +200,7 @@ function Records({
               onSend={(record) => setSending([record])}
             />
           )}
-        </div>
+        </>
       )}
       {producing && <ProduceDialog topic={name} like={producing} onClose={() => setProducing(undefined)} />}
       {sending && (

@@ -67,13 +67,15 @@ function LevelDialog({ subject, onClose }: { subject: string; onClose: () => voi
     isMade: async () => (await ownLevel(subject)) === level,
     done: () => `${subject} has ${level ? `the level ${level}` : "the default level"}.`,
   });
+  const isUnchanged = own === undefined || level === own;
+  const flags = level ? { "--set": level } : { "--reset": true };
   return (
     <ChangeDialog
       title={`Compatibility of ${subject}`}
       submit="Save"
-      isBlocked={own === undefined || level === own}
+      isBlocked={isUnchanged}
       prepare={prepare}
-      command={() => dlog("schema level", [subject], level ? { "--set": level } : { "--reset": true })}
+      command={() => dlog("schema level", [subject], isUnchanged ? {} : flags)}
       onClose={onClose}
     >
       <Field label="Level" hint={LEVELS[level] ?? "The subject follows the level of its context, or of the whole registry."}>

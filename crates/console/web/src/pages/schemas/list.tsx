@@ -69,7 +69,7 @@ function Subjects({ list, source, offset }: { list?: SubjectList; source?: strin
         rows={list?.subjects ?? []}
         rowKey={(row) => row.subject}
         source={source}
-        empty={list && "No subject matches the filter."}
+        empty={list && (address.value.query.filter ? "No subject matches the filter." : "No subject is listed.")}
       />
       {list && <Pager page={{ total: list.total, next: end < list.total ? end : null }} size={PAGE_ROWS} />}
     </Panel>
@@ -97,7 +97,7 @@ export function SchemasPage(): JSX.Element {
       </Head>
       <Failed action="Cannot list the subjects" failure={failure} />
       <OtherOwner list={data} />
-      {isEmpty ? <FirstSchema /> : <Subjects list={data} source={source} offset={Number(after ?? 0)} />}
+      {isEmpty && !notOwned(data) ? <FirstSchema /> : <Subjects list={data} source={source} offset={Number(after ?? 0)} />}
       {isAdding && <RegisterDialog onClose={() => setIsAdding(false)} />}
     </>
   );

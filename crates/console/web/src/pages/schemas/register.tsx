@@ -179,7 +179,7 @@ export function RegisterDialog({ subject: given, like, onClose }: Props): JSX.El
       // The registration makes the same check, so it may follow a check that got no answer.
       isBlocked={!failure?.isTemporary && (!plan?.is_compatible || Boolean(plan.existing))}
       prepare={() => registration(subject, sourceOf(inputs))}
-      command={command}
+      command={plan?.is_compatible === false ? undefined : command}
       onClose={onClose}
     >
       <Fields inputs={inputs} isNew={!given} set={(changes) => setInputs((last) => ({ ...last, ...changes }))} />
