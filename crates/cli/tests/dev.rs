@@ -307,3 +307,88 @@ fn the_registry_answers_only_under_its_own_names() {
         );
     }
 }
+
+/// Runs a script against a node with one unauthenticated listener and Kafka's authorizer.
+fn with_authorizer(variable: (&str, &str), script: &str) -> Output {
+    let temporary = TempDir::new().unwrap();
+    let mut command = with_script(temporary.path(), "", script);
+    command.envs([
+        ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:0"),
+        (
+            "KAFKA_AUTHORIZER_CLASS_NAME",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        variable,
+    ]);
+    command.output().unwrap()
+}
+
+#[test]
+fn unauthenticated_clients_manage_acls_and_users_where_kafka_allows_it() {
+    let manage = r#"
+        "$0" topic create secret
+        "$0" acl add --allow app --operation read --topic secret
+        echo password | "$0" user add app --password-file /dev/stdin
+        "$0" schema list
+        "$0" topic describe secret || echo denied"#;
+    let everyone = "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND";
+    let out = succeeded(&with_authorizer((everyone, "true"), manage));
+    assert!(out.ends_with("denied\n"), "{out}");
+    let super_user = ("KAFKA_SUPER_USERS", "User:admin;User:ANONYMOUS");
+    let out = succeeded(&with_authorizer(super_user, manage));
+    assert!(out.contains("partition 0"), "{out}");
+    let add = r#""$0" acl add --allow app --operation read --topic secret"#;
+    assert!(!with_authorizer((everyone, "false"), add).status.success());
+}
+
+#[test]
+fn a_command_reaches_a_node_that_has_the_variables_of_a_compose_file() {
+    let temporary = TempDir::new().unwrap();
+    let script = r#"
+        echo hello | "$0" produce orders --partition 2 --timeout 20
+        "$0" consume orders --from beginning
+        "$0" topic delete orders 2>&1 || true"#;
+    let mut command = with_script(temporary.path(), "", script);
+    command.envs([
+        ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:0"),
+        (
+            "KAFKA_ADVERTISED_LISTENERS",
+            "PLAINTEXT://kafka.invalid:9092",
+        ),
+        // The last name collides with the one before it.
+        ("KAFKA_CREATE_TOPICS", "orders:3:2,a.b:1:1:compact,a_b:1:1"),
+        ("KAFKA_CONNECTIONS_MAX_IDLE_MS", "-1"),
+        ("KAFKA_DELETE_TOPIC_ENABLE", "false"),
+    ]);
+    let out = succeeded(&command.output().unwrap());
+    assert!(out.starts_with("hello\n"), "{out}");
+    assert!(out.contains("delete.topic.enable is false"), "{out}");
+}
+
+#[test]
+fn a_listener_without_a_host_accepts_ipv4_and_ipv6() {
+    let temporary = TempDir::new().unwrap();
+    let mut command = dev(temporary.path(), "");
+    command.env("KAFKA_LISTENERS", "PLAINTEXT://:0");
+    let server = Server::start(command);
+    let (_, port) = server.field("kafka").rsplit_once(':').unwrap();
+    for host in ["127.0.0.1", "[::1]"] {
+        let is_available = std::net::TcpListener::bind(format!("{host}:0")).is_ok();
+        let connection = TcpStream::connect(format!("{host}:{port}"));
+        assert_eq!(connection.is_ok(), is_available, "{host}");
+    }
+}
+
+#[test]
+fn a_node_serves_more_partitions_than_it_has_descriptors() {
+    let temporary = TempDir::new().unwrap();
+    let script = r#"
+        seq 0 299 | sed 's/.*/{"value":"x","partition":&}/' | "$0" produce wide --input json --timeout 30
+        "$0" consume wide --from beginning | wc -l"#;
+    let dev = with_script(temporary.path(), "--topic wide:300", script);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -n 256 && exec \"$@\"", "sh"]);
+    limited.arg(dev.get_program()).args(dev.get_args());
+    let output = limited.env("TMPDIR", temporary.path()).output().unwrap();
+    assert_eq!(succeeded(&output).trim(), "300");
+}

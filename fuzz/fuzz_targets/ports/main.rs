@@ -28,6 +28,7 @@ mod config {
     pub struct PortAddress {
         pub address: std::net::SocketAddr,
         pub has_tls: bool,
+        pub may_use_other_port: bool,
     }
 }
 

@@ -122,7 +122,11 @@ fn config(dir: &Path) -> BrokerConfig {
 
 /// Opens the HTTP and gRPC ports. Returns all ports.
 async fn open_ports(broker: &Broker, console: &Arc<ConsoleState>) -> Result<Vec<PortAddress>> {
-    let port = |address, has_tls| PortAddress { address, has_tls };
+    let port = |address, has_tls| PortAddress {
+        address,
+        has_tls,
+        may_use_other_port: false,
+    };
     let mut ports = vec![
         port(broker.kafka_addrs()[0].1, false),
         port(broker.kafka_addrs()[1].1, true),

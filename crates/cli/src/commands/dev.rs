@@ -2,6 +2,7 @@
 
 mod command;
 mod folder;
+mod listener;
 mod settings;
 
 use std::ffi::OsString;
@@ -93,7 +94,7 @@ pub fn run(arguments: &DevArgs) -> Result<ExitCode> {
         .is_temporary
         .then(TemporaryFolder::create)
         .transpose()?;
-    let resolved = match settings.resolve(folder.as_ref().map(TemporaryFolder::data_dir)) {
+    let mut resolved = match settings.resolve(folder.as_ref().map(TemporaryFolder::data_dir)) {
         Ok(resolved) => resolved,
         Err(error) => return serve::refuse(&error),
     };
@@ -105,13 +106,18 @@ pub fn run(arguments: &DevArgs) -> Result<ExitCode> {
     }
     let loggers = process.loggers.clone();
     let has_command = command.is_some();
+    let listener = if has_command {
+        listener::choose_or_add(&mut resolved.server.broker)
+    } else {
+        None
+    };
     let code = process.run(async {
         // A signal waits until the start is complete. So no thread writes to the folder while it is removed.
         let mut signals = Signals::new().context("cannot listen for signals")?;
         let disk = dev::disk(&resolved.server.broker);
         let server = Server::start(disk, resolved.server, settings.preset, loggers).await?;
         match command {
-            Some(command) => Ok(serve_command(server, command, &mut signals).await),
+            Some(command) => Ok(serve_command(server, listener, command, &mut signals).await),
             None => serve_until_signal(server, &mut signals).await,
         }
     })?;
@@ -168,13 +174,15 @@ async fn serve_until_signal(server: Server, signals: &mut Signals) -> Result<Exi
 /// Serves until the command has ended, also after a signal: the command may need the broker to clean up.
 async fn serve_command(
     server: Server,
+    listener: Option<String>,
     command: UserCommand<'_>,
     signals: &mut Signals,
 ) -> ExitCode {
     // Standard output belongs to the command.
     drop(writeln!(io::stderr(), "{}", server.ready_line()));
-    let first = server.broker.kafka_addrs().first();
-    let kafka = first.map(|(_, address)| from_here(*address).to_string());
+    let mut listeners = server.broker.kafka_addrs().iter();
+    let chosen = listeners.find(|(name, _)| Some(name) == listener.as_ref());
+    let kafka = chosen.map(|(_, address)| from_here(*address).to_string());
     let variables = [
         ("KAFKA_BOOTSTRAP_SERVERS", kafka.as_deref()),
         ("DLOG_BOOTSTRAP", kafka.as_deref()),

@@ -15,6 +15,7 @@ pub mod properties;
 mod released;
 pub mod resolve;
 pub mod sources;
+pub mod suggestions;
 pub mod table;
 
 use std::net::SocketAddr;
@@ -53,6 +54,8 @@ pub struct PortAddress {
     pub address: SocketAddr,
     /// Whether the port speaks TLS.
     pub has_tls: bool,
+    /// Whether a free port is used if this one is taken. `dlog dev` allows that for its default ports.
+    pub may_use_other_port: bool,
 }
 
 /// Format of the log.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use dlog_metadata::configs::broker::{CoordinatorValues, ServerValues};
-use dlog_metadata::configs::{ConfigDef, split_list};
+use dlog_metadata::configs::{Check, ConfigDef, split_list};
 
 /// The ranges that release 5f4a715 accepted, where they are wider than today.
 const NUMBERS: [(&str, RangeInclusive<i128>); 23] = {
@@ -67,7 +67,11 @@ pub fn value<'a>(def: &ConfigDef, value: &'a str) -> Cow<'a, str> {
     }
     let taken = NUMBERS.iter().find(|(name, _)| *name == def.name);
     let number = value.parse::<i128>().ok();
-    match (taken, number, def.bounds()) {
+    let bounds = def.bounds().map(|(least, most)| match def.check {
+        Check::PositiveOrNoLimit => (1, most),
+        _ => (least, most),
+    });
+    match (taken, number, bounds) {
         (Some((_, taken)), Some(number), Some((least, most))) if taken.contains(&number) => {
             let allowed = number.clamp(least.into(), most.into());
             match allowed == number {

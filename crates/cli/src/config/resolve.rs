@@ -2,7 +2,7 @@
 //! order of precedence.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use dlog_broker::cluster::PEER_LISTENER;
@@ -10,7 +10,7 @@ use dlog_broker::config::TLS_SCHEME;
 use dlog_broker::{BrokerConfig, ListenerConfig};
 use dlog_console::{Access, Reach};
 use dlog_metadata::configs::broker::{self, BrokerValues, ServerValues};
-use dlog_metadata::configs::{ConfigDef, Served, StaticConfigs, split_list, topic};
+use dlog_metadata::configs::{Check, ConfigDef, Served, StaticConfigs, split_list, topic};
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::{paths, units};
@@ -114,6 +114,7 @@ fn duration_of(def: &ConfigDef) -> Option<String> {
     let (least, no_limit) = match least {
         -1 if def.doc.contains("-1 is no limit") => (0, ", or -1 for no limit"),
         0.. => (least, ""),
+        _ if matches!(def.check, Check::PositiveOrNoLimit) => (1, ", or -1 for no limit"),
         _ => return None,
     };
     Some(format!(
@@ -238,6 +239,9 @@ pub fn hint_for(name: &str) -> String {
     }
     if let Some(default) = default_of_topics(&wanted) {
         return format!("; it belongs to topics, and {default} sets its default");
+    }
+    if let Some(default) = default_of_topics(&format!("{wanted}.ms")) {
+        return format!("; did you mean {default}?");
     }
     let names = SETTINGS.iter().map(|setting| setting.def.name);
     closest(&wanted, names).map_or_else(String::new, |name| format!("; did you mean {name}?"))
@@ -411,10 +415,17 @@ fn address_of(text: &str) -> Result<SocketAddr, String> {
     Ok(addresses_of(text)?[0])
 }
 
-/// All addresses of `host:port`, each once; at least one.
+/// All addresses of `host:port`, each once; at least one. An empty host means all interfaces.
 fn addresses_of(text: &str) -> Result<Vec<SocketAddr>, String> {
     if let Ok(address) = text.parse() {
         return Ok(vec![address]);
+    }
+    if let Some(Ok(port)) = text.strip_prefix(':').map(str::parse::<u16>) {
+        let hosts = [
+            IpAddr::from(Ipv4Addr::UNSPECIFIED),
+            Ipv6Addr::UNSPECIFIED.into(),
+        ];
+        return Ok(hosts.map(|host| SocketAddr::new(host, port)).to_vec());
     }
     let expected = |why: &str| format!("{text} is not host:port{why}");
     if !text.contains(':') {
@@ -457,7 +468,11 @@ pub fn port_or_off(value: &str) -> Result<Option<PortAddress>, String> {
         ));
     }
     let address = address_of(address)?;
-    Ok(Some(PortAddress { address, has_tls }))
+    Ok(Some(PortAddress {
+        address,
+        has_tls,
+        may_use_other_port: false,
+    }))
 }
 
 /// A level or directives of `tracing`.

@@ -1,17 +1,18 @@
 //! The settings of `dlog dev`. From weak to strong: its defaults, the TOML file, Kafka's settings, `DLOG_*` variables, flags.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 
 use dlog_broker::dev::DEFAULTS;
 use dlog_broker::preset::Preset;
 
 use super::DevArgs;
+use crate::commands::connection::note;
 use crate::commands::serve::ServeArgs;
 use crate::config::ConfigError;
 use crate::config::kafka::KafkaSettings;
-use crate::config::resolve::Resolved;
-use crate::config::sources::Origin;
+use crate::config::resolve::{self, Resolved};
+use crate::config::sources::{Given, Origin};
 use crate::system;
 
 const FREE_PORT: &str = "127.0.0.1:0";
@@ -21,6 +22,8 @@ const OTHER_PORTS: [(&str, &str); 2] = [("http", "127.0.0.1:9644"), ("registry",
 
 /// A node with logins needs a super user, and Kafka needs none. This one has no password.
 const SUPER_USER: &str = "User:dlog-dev-admin";
+
+const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// The settings, before the temporary folder exists.
 pub struct Settings {
@@ -39,7 +42,11 @@ impl Settings {
         let variables = std::env::vars_os().filter(|_| !arguments.no_kafka_variables);
         let kafka = KafkaSettings::read(arguments.kafka_properties.as_deref(), variables)?;
         let mut kafka = kafka.translate(&system::host_name())?;
-        kafka.preset.topics.clone_from(&arguments.topics);
+        for warning in &kafka.warnings {
+            note(&format!("warning: {warning}"));
+        }
+        // The first definition of a topic applies.
+        kafka.preset.topics.splice(..0, arguments.topics.clone());
         let mut defaults = DEFAULTS.to_vec();
         // The folder is a placeholder, for users without a home folder.
         defaults.extend([("log.format", "text"), ("data.dir", "temporary")]);
@@ -57,12 +64,15 @@ impl Settings {
         for (name, value) in defaults {
             serve = serve.with_default(name, value);
         }
-        let resolved = serve.resolve()?;
+        let mut given = serve.collect()?;
+        let is_anonymous_super_user = replace_anonymous_super_user(&mut given);
+        kafka.preset.authorize_like_kafka(is_anonymous_super_user);
+        let resolved = resolve::resolve(given)?;
         check_one_node(&resolved)?;
         let listeners = &resolved.server.broker.listeners;
         let takes_free_ports = listeners.iter().any(|listener| listener.bind.port() == 0);
         for (name, usual) in OTHER_PORTS {
-            let is_usable = !takes_free_ports && is_free(usual);
+            let is_usable = !takes_free_ports && !has_listener(usual);
             serve = serve.with_default(name, if is_usable { usual } else { FREE_PORT });
         }
         let data_dir = resolved.given.get("data.dir");
@@ -80,16 +90,41 @@ impl Settings {
         if let Some(folder) = temporary {
             serve = serve.with_default("data.dir", &folder.to_string_lossy());
         }
-        let mut resolved = serve.resolve()?;
-        resolved.server.registry_checks_host = true;
+        let mut given = serve.collect()?;
+        replace_anonymous_super_user(&mut given);
+        let mut resolved = resolve::resolve(given)?;
+        let server = &mut resolved.server;
+        server.registry_checks_host = true;
+        for (name, port) in [
+            ("http", &mut server.http),
+            ("registry", &mut server.registry),
+        ] {
+            if let (Some(port), Some(given)) = (port, resolved.given.get(name)) {
+                port.may_use_other_port = given.origin == Origin::Default;
+            }
+        }
         Ok(resolved)
     }
 }
 
 /// macOS lets a program bind a loopback address whose port another program has bound at all addresses. A connection reveals that.
-fn is_free(address: &str) -> bool {
-    let can_bind = TcpListener::bind(address).is_ok();
-    can_bind && TcpStream::connect(address).is_err()
+fn has_listener(address: &str) -> bool {
+    TcpStream::connect(address).is_ok()
+}
+
+/// Replaces `User:ANONYMOUS` in `super.users`, which rejects it, by [`SUPER_USER`]. Returns whether the effective value listed it.
+fn replace_anonymous_super_user(given: &mut [Given]) -> bool {
+    let Some(given) = given.iter_mut().rfind(|it| it.name == "super.users") else {
+        return false;
+    };
+    let mut entries: Vec<_> = given.value.split(';').map(str::trim).collect();
+    if !entries.contains(&ANONYMOUS) {
+        return false;
+    }
+    entries.retain(|entry| *entry != ANONYMOUS);
+    entries.push(SUPER_USER);
+    given.value = entries.join(";");
+    true
 }
 
 /// A node without syncs must not hold the replicas or the votes of a cluster.

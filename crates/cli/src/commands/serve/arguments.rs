@@ -69,6 +69,14 @@ impl ServeArgs {
     /// # Errors
     /// The first setting that does not exist or value that is not allowed, with its place.
     pub fn resolve(&self) -> Result<Resolved, ConfigError> {
+        resolve::resolve(self.collect()?)
+    }
+
+    /// Returns the unchecked settings of all sources, from the weakest to the strongest.
+    ///
+    /// # Errors
+    /// When the file or a variable cannot be read.
+    pub fn collect(&self) -> Result<Vec<Given>, ConfigError> {
         let variable = std::env::var_os("DLOG_CONFIG").filter(|path| !path.is_empty());
         let file = self.config.clone().or(variable.map(PathBuf::from));
         let mut all = match file {
@@ -89,7 +97,7 @@ impl ServeArgs {
         defaults.extend(memory_limit.into_iter().flat_map(budgets::lowered));
         defaults.extend(memory_limit.map(budgets::max_partitions));
         defaults.retain(|default| all.iter().all(|given| given.name != default.name));
-        resolve::resolve([defaults, all].concat())
+        Ok([defaults, all].concat())
     }
 
     fn read(matches: &ArgMatches) -> Self {

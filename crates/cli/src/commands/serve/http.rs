@@ -1,5 +1,6 @@
 //! The HTTP port of a server: its metrics and its health. `console` connects the web console to the broker.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::anyhow;
@@ -7,7 +8,7 @@ use dlog_broker::BrokerState;
 use dlog_broker::access::PortLogins;
 use dlog_broker::observe::in_sync::{InSyncCheck, is_slow};
 use dlog_broker::observe::vitals;
-use dlog_console::{Console, ConsolePort, ConsoleState, Limits};
+use dlog_console::{Console, ConsoleError, ConsolePort, ConsoleState, Limits};
 use dlog_env::tls::TlsServer;
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
@@ -24,9 +25,23 @@ pub async fn bind(at: Option<PortAddress>) -> anyhow::Result<Option<(ConsolePort
     let Some(at) = at else {
         return Ok(None);
     };
-    match ConsolePort::bind_apart(at.address).await {
+    match bind_or_fall_back(at, ConsolePort::bind_apart).await {
         Ok(port) => Ok(Some((port, at))),
         Err(error) => Err(anyhow!("{error}{}", another_address(&error.source, "http"))),
+    }
+}
+
+/// Binds the address, or a free port if that is allowed. A separate check for a free port would race with other processes.
+pub(super) async fn bind_or_fall_back<F>(
+    at: PortAddress,
+    bind: impl Fn(SocketAddr) -> F,
+) -> Result<ConsolePort, ConsoleError>
+where
+    F: Future<Output = Result<ConsolePort, ConsoleError>>,
+{
+    match bind(at.address).await {
+        Err(_) if at.may_use_other_port => bind(SocketAddr::new(at.address.ip(), 0)).await,
+        bound => bound,
     }
 }
 
@@ -80,4 +95,22 @@ pub fn show(state: &ConsoleState, broker: &Arc<BrokerState>) {
         let logins = logins.clone();
         Box::pin(async move { logins.admit_observer(&login).await })
     }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_default_port_of_dev_falls_back_to_a_free_one() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for may_use_other_port in [false, true] {
+            let at = PortAddress {
+                address: taken.local_addr().unwrap(),
+                has_tls: false,
+                may_use_other_port,
+            };
+            assert_eq!(bind(Some(at)).await.is_ok(), may_use_other_port);
+        }
+    }
 }

@@ -29,7 +29,8 @@ pub async fn bind(at: Option<PortAddress>) -> anyhow::Result<Option<(ConsolePort
     let Some(at) = at else {
         return Ok(None);
     };
-    let port = ConsolePort::bind(at.address).await.map_err(|error| {
+    let bound = http::bind_or_fall_back(at, ConsolePort::bind).await;
+    let port = bound.map_err(|error| {
         let (address, source) = (error.address, &error.source);
         anyhow!(
             "cannot listen on {address} (registry): {source}{}",

@@ -142,10 +142,12 @@ pub(super) fn translate(
         }
         let protocol = protocol_of(&name, map.as_ref(), given)?;
         let own = own_name(&name, &protocol);
-        let host = if address.host.is_empty() {
-            "0.0.0.0"
-        } else {
-            &address.host
+        let shares_port = |other: &Address| other.port == address.port && other.name != name;
+        // In Java, 0.0.0.0 includes the IPv6 addresses. Kafka also lets an IPv4 and an IPv6 listener share a port (KIP-797).
+        let host = match address.host.as_str() {
+            "" | "0.0.0.0" if address.port != 0 && bound.iter().any(shares_port) => "0.0.0.0",
+            "0.0.0.0" => "",
+            host => host,
         };
         binds.push(format!("{own}://{host}:{}", address.port));
         names.extend(

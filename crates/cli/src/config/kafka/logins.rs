@@ -66,8 +66,7 @@ type Users = BTreeMap<String, String>;
 pub(super) fn check_unused(given: &Given) -> Result<(), ConfigError> {
     let name = &given.name;
     let restricts = REFUSED.iter().any(|prefix| name.starts_with(prefix))
-        || (name.ends_with(".client.auth") && given.value != "none")
-        || (name == "delete.topic.enable" && given.value.eq_ignore_ascii_case("false"));
+        || (name.ends_with(".client.auth") && given.value != "none");
     if !restricts {
         return Ok(());
     }
@@ -277,7 +276,7 @@ fn translate_client_auth(settings: &mut KafkaSettings, listeners: &[Listener]) {
     }
 }
 
-/// Removes `User:ANONYMOUS` from `super.users`. Kafka's nodes often need it to reach each other, and this server refuses it.
+/// Removes `User:ANONYMOUS` from `super.users`. Kafka's nodes often need it only to reach each other.
 fn remove_anonymous_super_user(settings: &mut KafkaSettings) {
     if let Some(given) = settings.take("super.users") {
         let entries = given
@@ -312,8 +311,7 @@ pub(super) fn translate(
         || listeners
             .iter()
             .any(|it| it.protocol.is_some() && !it.has_login());
-    // Otherwise the entry gives rights to clients, and stops the start.
-    if result.preset.access_mode != Some(AccessMode::On) || !has_anonymous_clients {
+    if !has_anonymous_clients {
         remove_anonymous_super_user(settings);
     }
     Ok(())

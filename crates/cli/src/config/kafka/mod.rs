@@ -7,6 +7,7 @@ mod listeners;
 mod logins;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -48,10 +49,12 @@ pub struct KafkaSettings {
 pub struct Translated {
     /// Settings of this server.
     pub settings: Vec<Given>,
-    /// The users, and whether ACLs are enforced.
+    /// The topics, the users, and whether ACLs are enforced.
     pub preset: Preset,
     /// The places of the settings that have no meaning here.
     pub unused: Vec<Origin>,
+    /// Messages about parts of settings that are skipped.
+    pub warnings: Vec<String>,
 }
 
 impl Translated {
@@ -69,6 +72,14 @@ fn refuse(given: &Given, reason: impl Into<String>) -> ConfigError {
         origin: given.origin.clone(),
         reason: reason.into(),
     }
+}
+
+fn is_served(given: &Given) -> bool {
+    // Release 0.3.0 started with any value of this setting other than `false`.
+    if given.name == "delete.topic.enable" {
+        return given.value.to_ascii_lowercase().parse::<bool>().is_ok();
+    }
+    table::find(&given.name).is_some_and(table::Setting::is_served)
 }
 
 /// A name in lower case, with one dot between its words. The images write `.`, `_` and `-` in different ways, and no two settings
@@ -162,8 +173,9 @@ impl KafkaSettings {
         self.check_one_node()?;
         let listeners = listeners::translate(&mut self, host_name, &mut result)?;
         logins::translate(&mut self, &listeners, &mut result)?;
+        topics::translate(&mut self, &mut result);
         for given in self.left.into_values() {
-            if table::find(&given.name).is_some_and(table::Setting::is_served) {
+            if is_served(&given) {
                 result.settings.push(given);
             } else {
                 logins::check_unused(&given)?;

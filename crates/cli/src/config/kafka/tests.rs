@@ -1,3 +1,4 @@
+use dlog_broker::preset::PresetTopic;
 use dlog_security::AccessMode;
 
 use super::*;
@@ -32,18 +33,18 @@ fn listeners_are_bound_and_advertised_as_in_the_images() {
         (
             "KAFKA_LISTENERS=PLAINTEXT://:9092,controller://:9093
              KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER",
-            "PLAINTEXT://0.0.0.0:9092",
+            "PLAINTEXT://:9092",
             "PLAINTEXT://box:9092",
         ),
         (
             "KAFKA_ADVERTISED_LISTENERS=\"in://kafka:29092, OUT://localhost:9092\"
              KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT, out:plaintext",
-            "IN://0.0.0.0:29092,OUT://0.0.0.0:9092",
+            "IN://:29092,OUT://:9092",
             "IN://kafka:29092,OUT://localhost:9092",
         ),
         (
             "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://localhost:29092",
-            "PLAINTEXT://0.0.0.0:9092",
+            "PLAINTEXT://:9092",
             "PLAINTEXT://localhost:29092",
         ),
         (
@@ -163,7 +164,6 @@ fn security_that_cannot_be_honoured_and_larger_clusters_are_refused() {
         ),
         ("KAFKA_TLS_TYPE=JKS", "cannot honour"),
         ("KAFKA_TLS_A_CLIENT_AUTH=required", "cannot honour"),
-        ("KAFKA_DELETE_TOPIC_ENABLE=false", "cannot honour"),
         ("KAFKA_CLIENT_PASSWORDS_FILE=secret", "cannot honour"),
         ("KAFKA_PRINCIPAL_BUILDER_CLASS=secret", "cannot honour"),
         (
@@ -230,19 +230,50 @@ fn security_that_cannot_be_honoured_and_larger_clusters_are_refused() {
 }
 
 #[test]
-fn an_anonymous_super_user_is_refused_only_where_it_would_have_an_effect() {
-    const AUTHORIZER: &str = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
-    for (protocol, authorizer, starts) in [
-        ("SASL_PLAINTEXT", AUTHORIZER, true),
-        ("PLAINTEXT", "", true),
-        ("PLAINTEXT", AUTHORIZER, false),
+fn an_anonymous_super_user_is_dropped_if_all_clients_authenticate() {
+    let variables = "KAFKA_LISTENERS=SASL_PLAINTEXT://:1\nKAFKA_SUPER_USERS=User:ANONYMOUS;User:a";
+    let result = translate(variables).unwrap();
+    assert_eq!(value(&result, "super.users"), "User:a");
+}
+
+#[test]
+fn topics_are_created_from_the_lists_that_compose_files_contain() {
+    let expected = ["a:2", "b:3:cleanup.policy=compact,delete", "c"];
+    let expected = expected.map(|text| text.parse::<PresetTopic>().unwrap().optional());
+    for (list, separator) in [
+        ("a:2:3,b:3:1:compact,delete,c", ""),
+        ("\"a:2:1, b:3:1:compact,delete,\n c,\"", ""),
+        ("a:2:1;b:3:1:compact,delete;c", ";"),
+        ("a:2:1\r\nb:3:1:compact,delete\r\nc\r\n", "$'\\n'"),
     ] {
-        let users = "KAFKA_SUPER_USERS=User:ANONYMOUS;User:a";
-        let result = translate(&format!(
-            "KAFKA_LISTENERS={protocol}://:1\n{users}\n{authorizer}"
-        ));
-        let users = result.as_ref().ok().map(|it| value(it, "super.users"));
-        assert_eq!(users, starts.then_some("User:a"), "{protocol} {authorizer}");
+        let variables = [
+            ("KAFKA_CREATE_TOPICS", list),
+            ("KAFKA_CREATE_TOPICS_SEPARATOR", separator),
+        ];
+        let variables = variables.map(|(name, value)| (name.into(), value.into()));
+        let settings = KafkaSettings::read(None, variables.into_iter()).unwrap();
+        let result = settings.translate("box").unwrap();
+        assert_eq!(result.preset.topics, expected, "{list}");
+        assert_eq!(result.unused, []);
+    }
+}
+
+#[test]
+fn values_that_an_earlier_release_accepted_do_not_stop_the_start() {
+    let result = translate("KAFKA_DELETE_TOPIC_ENABLE=yes").unwrap();
+    assert_eq!(result.unused.len(), 1);
+    let listeners = "KAFKA_LISTENERS=A://0.0.0.0:1,B://[::1]:1
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
+    let result = translate(listeners).unwrap();
+    assert_eq!(value(&result, "kafka"), "A://0.0.0.0:1,B://[::1]:1");
+}
+
+#[test]
+fn an_invalid_topic_is_skipped_with_a_warning() {
+    for entry in ["b:x:1", "b:1:1 c:1:1", "b:1:1:delete --config=x", "b/c:1:1"] {
+        let result = translate(&format!("KAFKA_CREATE_TOPICS=a:1:1,{entry}")).unwrap();
+        assert_eq!(result.preset.topics.len(), 1, "{entry}");
+        assert!(result.warnings[0].contains(entry), "{entry}");
     }
 }
 
