@@ -101,6 +101,8 @@ enum Command {
     Bench(commands::bench::BenchArgs),
     /// Inspect, check and repair the segments of a log, offline.
     Log(commands::log::LogArgs),
+    /// Print the version, as `--version` does.
+    Version,
     /// Print a completion script for a shell.
     Completions {
         /// The shell.
@@ -179,6 +181,13 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::Kubernetes(arguments)) => return commands::kubernetes::run(arguments),
         Some(Command::Bench(arguments)) => return commands::bench::run(arguments),
         Some(Command::Log(arguments)) => return commands::log::run(&arguments),
+        Some(Command::Version) => {
+            write!(
+                std::io::stdout(),
+                "{}",
+                Arguments::command().render_version()
+            )?;
+        }
         Some(Command::Completions { shell }) => completions(shell)?,
         Some(Command::Man { command, dir }) => man(&command, dir.as_deref())?,
     }

@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use dlog_broker::observe::admin::{AclCheck, FurtherQuestion, Question, Reply};
 use dlog_client::{Client, ListedAcl};
-use dlog_security::acl::{AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
+use dlog_security::acl::{Acl, AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
 use dlog_security::profile::GROUP_PREFIX;
 use dlog_security::{AccessMode, GroupName};
 use serde_json::json;
@@ -64,7 +64,7 @@ enum AclCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// For each denied request, print the `acl add` command that would allow it.
+    /// For each denied request, print the `acl add` command that would allow it, or the DENY that blocks it.
     Denied,
     /// Show whether a user may perform an operation, and the deciding rule. Exits with 1 if the operation is denied.
     Check {
@@ -130,6 +130,7 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
                 let fields: Vec<_> = acls.iter().map(ListedAcl::fields).collect();
                 client.add_acls(&fields).await?;
                 acls.iter().try_for_each(|acl| print(&remote, acl))?;
+                warn_about_groups(&client, &acls).await;
             }
             AclCommand::Remove { selection, yes } => {
                 remove(&remote, &client, &selection, yes).await?;
@@ -162,6 +163,8 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
                     resource: resource.1,
                 };
                 if member_of.is_empty() {
+                    note_unchecked_groups(&client, question.resource_type, &question.resource)
+                        .await;
                     return check(&remote, &client, &Question::AclCheck(question)).await;
                 }
                 let question = FurtherQuestion::MemberCheck {
@@ -173,6 +176,34 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Prints the node's warnings about new ACLs for groups. Kafka brokers and earlier releases have none.
+async fn warn_about_groups(client: &Client, added: &[ListedAcl]) {
+    let acls = added.iter().flat_map(|acl| Acl::from_fields(&acl.fields()));
+    let for_groups: Vec<_> = acls.filter(Acl::has_group).collect();
+    if for_groups.is_empty() {
+        return;
+    }
+    let question = FurtherQuestion::AclWarnings(for_groups);
+    if let Ok(Reply::Reasons(warnings)) = ask(client, &question).await {
+        for warning in warnings {
+            connection::note(&format!("warning: {warning}"));
+        }
+    }
+}
+
+/// Notes that the groups of a user could change the result of a check. Only the user's token contains them.
+async fn note_unchecked_groups(client: &Client, kind: ResourceType, name: &str) {
+    let acls = client
+        .acls(&rules::Filter::applying_to(kind, name).fields())
+        .await;
+    let is_for_group = |acl: &ListedAcl| acl.principal.starts_with(GROUP_PREFIX);
+    if acls.is_ok_and(|acls| acls.iter().any(is_for_group)) {
+        connection::note(
+            "ACLs for groups apply to this resource; to include them, add --member-of for each group of the user",
+        );
+    }
 }
 
 /// The ACLs that any of the filters selects, each once.

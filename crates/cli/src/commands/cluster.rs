@@ -492,6 +492,9 @@ fn print(status: &Status) -> Result<()> {
         let more = offline.count - offline.examples.len();
         writeln!(out, "{more} more replica(s) are offline")?;
     }
+    for warning in &offline.configuration_warnings {
+        write_line!(out, "WARNING: {warning}")?;
+    }
     let is_well = attention.iter().all(|(_, named)| named.count == 0)
         && offline.count == 0
         && offline.silent.is_empty()

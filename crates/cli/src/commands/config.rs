@@ -10,7 +10,9 @@ use serde_json::json;
 
 use super::connection::{self, RemoteArgs, setting};
 use super::serve::ServeArgs;
+use super::topic::min_insync;
 use crate::config::resolve::default_of_topics;
+use crate::config::suggestions;
 use crate::config::{ConfigError, print};
 use crate::text::write_line;
 
@@ -117,6 +119,7 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
         connection::check_resets(&client, target(broker), &changes).await?;
         let changed = client.change_settings(target(broker), &changes).await;
         changed.map_err(|error| with_default_hint(error, &changes))?;
+        min_insync::warn_if_above_nodes(&client, suggestions::set_in(&changes)).await;
         for (name, value) in &changes {
             if remote.json {
                 connection::print_json(&json!({ "name": name, "value": value }))?;
@@ -137,7 +140,7 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Adds a hint to the error of a broker that was given a setting of topics.
+/// Adds a hint to the error of a broker that was given a setting of topics, or one in another unit.
 fn with_default_hint(error: ClientError, changes: &[(String, Option<String>)]) -> anyhow::Error {
     let mut names = changes.iter().map(|(name, _)| name);
     let found = names.find_map(|name| Some((name, default_of_topics(name)?)));
@@ -145,7 +148,9 @@ fn with_default_hint(error: ClientError, changes: &[(String, Option<String>)]) -
         Some((name, default)) => anyhow::Error::from(error).context(format!(
             "{name} belongs to topics, and {default} sets its default"
         )),
-        None => error.into(),
+        None => {
+            suggestions::add_to(error, suggestions::set_in(changes), suggestions::for_broker).into()
+        }
     }
 }
 

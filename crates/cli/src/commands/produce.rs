@@ -6,6 +6,7 @@
 //! `--acks all`).
 
 mod conditional;
+mod delivery_timeout;
 mod encoding;
 mod input;
 mod source;
@@ -23,9 +24,10 @@ use bytes::Bytes;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, ValueEnum};
 use dlog_client::partitioner::Partitioner;
-use dlog_client::{Client, Outgoing, Producer, ProducerConfig};
+use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
 use dlog_storage::record::{Compression, Header};
 use indicatif::{ProgressBar, ProgressStyle};
+use kafka_protocol::ResponseError;
 use serde_json::json;
 use tokio::io::{AsyncBufRead, BufReader};
 use tokio::time::Instant;
@@ -37,6 +39,7 @@ use super::log::render;
 use crate::text::unescape;
 use crate::times;
 use crate::units::bytes_in;
+use delivery_timeout::DeliveryTimeout;
 use encoding::SchemaArgs;
 use input::{Input, Parsed, Parser};
 use source::{Place, Source};
@@ -61,6 +64,9 @@ const EXAMPLES: &str = "Examples:
 #[derive(Args, Debug)]
 #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct ProduceArgs {
+    // This field comes first, because parsing `remote` consumes the value of --timeout.
+    #[command(flatten)]
+    delivery_timeout: DeliveryTimeout,
     #[command(flatten)]
     pub(super) remote: RemoteArgs,
     /// Topic; created if it is missing and the broker creates topics automatically.
@@ -123,9 +129,6 @@ pub struct ProduceArgs {
     /// Records per second; as many as possible by default.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// How long to retry a record, for example while a broker restarts: a number of seconds, or a duration such as 5m.
-    #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = times::seconds)]
-    delivery_timeout: Duration,
     /// Send a batch when it has this many bytes, before compression.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 10, value_parser = bytes_in::<u32>(1..=64 << 20))]
     batch_bytes: u32,
@@ -158,7 +161,20 @@ impl ProduceArgs {
         client: Client,
         config: ProducerConfig,
     ) -> Result<(Producer, KeySearch<'_>)> {
+        let error = client.refresh(&self.topic, false).await.err();
+        let is_new = match error {
+            // A second attempt would double the wait.
+            Some(error @ ClientError::Timeout { .. }) => return Err(error.into()),
+            Some(error) => error.response_error() == Some(ResponseError::UnknownTopicOrPartition),
+            None => false,
+        };
         let mut producer = Producer::new(client.clone(), &self.topic, config).await?;
+        producer.limit_retries(self.delivery_timeout.retries);
+        if is_new {
+            let partitions =
+                render::count(producer.partitions().unsigned_abs().into(), "partition");
+            connection::note(&format!("created topic {} with {partitions}", self.topic));
+        }
         producer.set_partitioner(match self.partitioner {
             None | Some(KeyHash::Murmur2) => Partitioner::Murmur2,
             Some(KeyHash::Crc32) => Partitioner::Crc32,
@@ -179,7 +195,7 @@ impl ProduceArgs {
             compression_level: level,
             batch_bytes,
             max_batch_bytes: defaults.max_batch_bytes.max(batch_bytes),
-            delivery_timeout: self.delivery_timeout,
+            delivery_timeout: self.delivery_timeout.total,
             ..defaults
         })
     }
@@ -244,7 +260,7 @@ pub(super) async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
         .try_for_each(|path| check_file(path))?;
     let mut remote = arguments.remote.clone();
     // Otherwise a broker that does not answer would delay the end beyond the delivery timeout.
-    remote.timeout = remote.timeout.min(arguments.delivery_timeout);
+    remote.timeout = remote.timeout.min(arguments.delivery_timeout.total);
     let client = remote.connect().await?;
     let parser = arguments.parser(&client).await?;
     if let Some(expected) = arguments.expect_offset {

@@ -1,15 +1,19 @@
 //! `dlog quota`: the limits of clients, on each broker of any Kafka cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
+use dlog_broker::observe::admin::{FurtherQuestion, FurtherReply};
 use dlog_client::{Client, QuotaTarget, QuotaValues};
-use dlog_security::quota::{QuotaError, QuotaName, REQUEST_PERCENTAGE};
+use dlog_security::quota::{QuotaEntity, QuotaError, QuotaName, REQUEST_PERCENTAGE};
+use dlog_view::quota_warnings::quota_warnings;
+use dlog_view::throttled::ThrottledClient;
 use serde_json::json;
 
+use super::cluster::{reply_in, send};
 use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
 use crate::text::write_line;
 use crate::units;
@@ -19,7 +23,8 @@ const EXAMPLES: &str = "Examples:
   dlog quota set --any-client consumer_byte_rate=1MB   # each client id without a quota of its own
   dlog quota set --any-user request_percentage=50 controller_mutation_rate=10
   dlog quota set --any-ip connection_creation_rate=100
-  dlog quota remove --user billing";
+  dlog quota remove --user billing
+  dlog quota throttled";
 
 /// Options of `dlog quota`.
 #[derive(Args, Debug)]
@@ -55,6 +60,9 @@ enum QuotaCommand {
     /// List quotas.
     #[command(visible_alias = "ls")]
     List,
+    /// List the clients that quotas have throttled in the last ten minutes, the longest delay first. Kafka brokers do not support
+    /// this.
+    Throttled,
 }
 
 /// The clients that a quota applies to. With a user and a client id, it applies to that client of that user.
@@ -136,18 +144,82 @@ pub fn run(arguments: QuotaArgs) -> Result<ExitCode> {
                 let changes = quotas.into_iter().map(|(name, rate)| (name, Some(rate)));
                 client.change_quotas(&target, &changes.collect()).await?;
                 done(&remote, "set", &target)?;
+                warn([&target]);
             }
             QuotaCommand::Remove { target, names } => {
                 remove(&remote, &client, &target.target()?, names).await?;
             }
             QuotaCommand::List => {
-                for (target, values) in client.quotas().await? {
-                    print(&remote, &target, &values)?;
+                let quotas = client.quotas().await?;
+                for (target, values) in &quotas {
+                    print(&remote, target, values)?;
                 }
+                warn(quotas.keys());
             }
+            QuotaCommand::Throttled => return list_throttled(&remote, &client).await,
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Warns about quotas that have no effect.
+fn warn<'a>(targets: impl IntoIterator<Item = &'a QuotaTarget>) {
+    let entities = targets.into_iter().filter_map(|target| {
+        let parts = target.iter();
+        QuotaEntity::of_parts(parts.map(|(kind, name)| (kind.as_str(), name.as_deref()))).ok()
+    });
+    for warning in quota_warnings(&entities.collect::<BTreeSet<_>>()) {
+        connection::note(&format!("warning: {warning}"));
+    }
+}
+
+async fn list_throttled(remote: &RemoteArgs, client: &Client) -> Result<ExitCode> {
+    let response = send(client, &FurtherQuestion::Throttled).await?;
+    let Ok(FurtherReply::Throttled(throttled)) = serde_json::from_slice(&response) else {
+        reply_in(&response)?;
+        bail!("unexpected response");
+    };
+    for client in &throttled.clients {
+        if remote.json {
+            connection::print_json(client)?;
+        } else {
+            write_line!(io::stdout(), "{}", describe_throttled(client))?;
+        }
+    }
+    if throttled.has_more {
+        connection::note("further clients are not shown: each node remembers 1,000");
+    }
+    for node in &throttled.silent {
+        connection::note(&format!(
+            "node {node} did not report its clients: it is unreachable, or runs an earlier release"
+        ));
+    }
+    if throttled.clients.is_empty() && throttled.silent.is_empty() {
+        connection::note("no client was throttled in the last ten minutes");
+    }
+    Ok(ExitCode::from(u8::from(!throttled.silent.is_empty())))
+}
+
+fn describe_throttled(client: &ThrottledClient) -> String {
+    let parts = [
+        ("user", &client.user),
+        ("client-id", &client.client_id),
+        ("ip", &client.address),
+    ];
+    let parts = parts.into_iter().filter_map(|(kind, name)| {
+        let name = name.as_deref().filter(|name| !name.is_empty())?;
+        Some(format!("{kind} {name}"))
+    });
+    format!(
+        "{}: {}={} on node {}, requests: {}, total delay: {:.1} s, last: {} s ago",
+        parts.collect::<Vec<_>>().join(", "),
+        client.quota,
+        client.limit,
+        client.node,
+        client.requests,
+        client.delay_ms as f64 / 1000.0,
+        client.idle_ms / 1000
+    )
 }
 
 async fn remove(

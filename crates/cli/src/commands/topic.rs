@@ -1,9 +1,10 @@
 //! `dlog topic`: create, list, describe, alter and delete topics of any Kafka cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(super) mod min_insync;
 mod restore;
 mod tiered;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -22,6 +23,7 @@ use super::connection::{
 };
 use super::consume::position;
 use super::log::render;
+use crate::config::suggestions;
 use crate::text::write_line;
 
 /// Options of `dlog topic`.
@@ -168,12 +170,21 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                 configs,
                 if_not_exists,
             } => {
-                let (partitions, replicas) = (partitions.unwrap_or(-1), replicas.unwrap_or(-1));
+                let (partitions, factor) = (partitions.unwrap_or(-1), replicas.unwrap_or(-1));
+                let settings = || configs.iter().map(|(name, value)| (&**name, &**value));
                 let client = remote.connect().await?;
                 let excused = if_not_exists.then_some(ResponseError::TopicAlreadyExists);
                 let create = async |name: &str| {
-                    let created = client.create_topic(name, partitions, replicas, &configs);
-                    result(created.await, ("created", "exists"), excused)
+                    let created = client
+                        .create_topic(name, partitions, factor, &configs)
+                        .await;
+                    if created.is_ok() && affects_min_insync(settings(), replicas) {
+                        min_insync::warn_if_unreachable(&client, name, replicas, true).await;
+                    }
+                    let created = created.map_err(|error| {
+                        suggestions::add_to(error, settings(), suggestions::for_topic)
+                    });
+                    result(created, ("created", "exists"), excused)
                 };
                 connection::each(&names, create, |what, name| done(&remote, what, name)).await?;
             }
@@ -231,6 +242,13 @@ fn result(
     }
 }
 
+fn affects_min_insync<'a>(
+    mut settings: impl Iterator<Item = (&'a str, &'a str)>,
+    replicas: Option<i16>,
+) -> bool {
+    replicas.is_some() || settings.any(|(name, _)| name == min_insync::SETTING)
+}
+
 async fn alter(
     remote: &RemoteArgs,
     name: &str,
@@ -248,9 +266,10 @@ async fn alter(
     }
     if !changes.is_empty() {
         check_resets(&client, ConfigResource::Topic(name), changes).await?;
-        client
-            .change_settings(ConfigResource::Topic(name), changes)
-            .await?;
+        let changed = client.change_settings(ConfigResource::Topic(name), changes);
+        changed.await.map_err(|error| {
+            suggestions::add_to(error, suggestions::set_in(changes), suggestions::for_topic)
+        })?;
     }
     if let Some(partitions) = partitions {
         client.add_partitions(name, partitions).await?;
@@ -262,6 +281,9 @@ async fn alter(
         connection::note(
             "replicas are being moved; dlog cluster status shows when all are in sync",
         );
+    }
+    if affects_min_insync(suggestions::set_in(changes), replicas) {
+        min_insync::warn_if_unreachable(&client, name, replicas, false).await;
     }
     done(remote, "altered", name)
 }

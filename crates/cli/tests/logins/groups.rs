@@ -7,6 +7,7 @@ use dlog_env::task::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::console::Node;
 use super::tokens::Provider;
 use super::*;
 
@@ -129,9 +130,44 @@ async fn groups_decide_on_each_port() {
         "{rule}"
     );
 
-    assert!(teams.run("acl denied").contains("--cluster"));
-    teams.run("acl remove --deny Group:guests --yes");
+    let without_groups = teams.run("acl check ada describe b");
+    assert!(
+        without_groups.contains("add --member-of"),
+        "{without_groups}"
+    );
+
+    let denied = teams.run("acl denied");
+    let remove = "acl remove --deny=Group:guests --operation all --cluster --host='*'";
+    assert!(
+        denied.starts_with("# a DENY blocks describe for User:ada") && denied.contains(remove),
+        "{denied}"
+    );
+    teams.run(&format!("{} --yes", remove.replace('\'', "")));
     assert_eq!(teams.run("acl denied"), "");
+}
+
+#[test]
+fn adding_an_acl_for_a_group_warns_about_the_token_settings() {
+    for (flags, of_allow, of_deny) in [
+        (&[][..], "have no effect", "are rejected"),
+        (&[CLAIM], "", "groups.required=true"),
+        (&[CLAIM, "--dlog-oauthbearer-groups-required=true"], "", ""),
+    ] {
+        let teams = Teams::start(flags);
+        for (principal, warning) in [
+            ("--allow Group:a", of_allow),
+            ("--deny Group:b", of_deny),
+            ("--deny c", ""),
+        ] {
+            let printed = teams.run(&format!("acl add {principal} --operation read --topic a"));
+            assert!(printed.contains(warning), "{printed}");
+            assert_eq!(
+                printed.contains("warning"),
+                !warning.is_empty(),
+                "{printed}"
+            );
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,6 +234,39 @@ async fn an_open_connection_follows_a_change_of_the_claim() {
     set("groups");
     teams.server.signal(Signal::HUP);
     await_topics(&client, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deny_ends_a_waiting_subscription_and_the_audit_log_reports_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    write_secrets(dir, &["127.0.0.1"]);
+    let node = Node::start(dir, serve(dir, "data", "127.0.0.1"));
+    let run = |line: &str| as_admin(dir, &node.server, &Vec::from_iter(line.split(' ')));
+    add_user(&kafka(node.server.field("kafka"), ADMIN).await, BILLING).await;
+    let channel = channel(dir, &node.server).await;
+    create(&channel, "orders", 1).await;
+    run("acl add --allow billing --consumer --topic orders --group readers");
+    produce(&channel, ADMIN, "orders").await.unwrap();
+    let (_requests, mut stream) = subscribe(&channel, BILLING, "orders").await;
+    while !matches!(next(&mut stream).await.unwrap(), Answer::Records(_)) {}
+
+    run("acl add --deny billing --operation read --topic orders");
+    produce(&channel, ADMIN, "orders").await.unwrap();
+    let ended = loop {
+        match next(&mut stream).await {
+            Ok(answer) => assert!(!matches!(answer, Answer::Records(_)), "{answer:?}"),
+            Err(ended) => break ended,
+        }
+    };
+    assert_eq!(ended.code(), Code::PermissionDenied, "{ended}");
+    node.until_logged(&["denied", "reason", "DENY READ", "User:billing"])
+        .await;
+    let denied = run("acl denied");
+    assert!(
+        denied.starts_with("# a DENY blocks read") && !denied.contains("--allow"),
+        "{denied}"
+    );
 }
 
 async fn await_topics(client: &Client, expected: &str) {

@@ -5,6 +5,7 @@ use dlog_storage::system_time_ms;
 use rcgen::SigningKey as _;
 use serde_json::json;
 
+use super::console::Node;
 use super::*;
 
 /// An identity provider with one key.
@@ -64,6 +65,41 @@ impl Provider {
     /// `Bearer TOKEN`.
     pub fn bearer(&self, user: &str, audience: &str, lifetime_s: i64) -> String {
         format!("Bearer {}", self.token(user, audience, lifetime_s))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_without_an_audience_need_a_listed_client_or_an_explicit_setting() {
+    for (flag, accepts_all) in [
+        ("--dlog-oauthbearer-expected-client-ids=app,web", false),
+        ("--sasl-oauthbearer-allow-unverified-audience=true", true),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        write_secrets(dir, &["127.0.0.1"]);
+        let provider = Provider::new(None);
+        fs::write(dir.join("keys"), Provider::key_set(&[&provider])).unwrap();
+        let mut command = serve(dir, "data", "127.0.0.1");
+        command.args([
+            "--sasl-enabled-mechanisms=SCRAM-SHA-256,OAUTHBEARER",
+            "--sasl-oauthbearer-expected-issuer=test",
+            &format!(
+                "--sasl-oauthbearer-jwks-endpoint-url=file://{}/keys",
+                dir.display()
+            ),
+            flag,
+        ]);
+        let node = Node::start(dir, command);
+        for (client, is_accepted) in [("web", true), ("other", accepts_all)] {
+            let claims =
+                json!({ "iss": "test", "client_id": client, "sub": "ada", "exp": u32::MAX });
+            let header = format!("authorization: Bearer {}", provider.sign(claims));
+            assert_eq!(node.user_of(&header).await.is_some(), is_accepted, "{flag}");
+        }
+        if accepts_all {
+            node.until_logged(&["security_incomplete", "allow.unverified.audience"])
+                .await;
+        }
     }
 }
 

@@ -6,12 +6,12 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use dlog_broker::access::Denial;
-use dlog_broker::observe::admin::{Question, Reply};
+use dlog_broker::observe::admin::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_client::Client;
-use dlog_security::acl::{Operation, ResourceType};
+use dlog_security::acl::{Acl, Operation, PatternType, ResourceType};
 use serde_json::json;
 
-use crate::commands::cluster::ask;
+use crate::commands::cluster::{ask, send};
 use crate::commands::connection::{self, RemoteArgs};
 use crate::text::shell::{quoted, word};
 use crate::times;
@@ -21,15 +21,18 @@ pub(super) async fn list(remote: &RemoteArgs, client: &Client) -> Result<ExitCod
     let Reply::Denied(denied) = ask(client, &Question::AclDenied).await? else {
         bail!("unexpected response");
     };
+    let rules = deny_rules(client).await?;
     // One command allows the requests from all addresses.
     let mut commands: BTreeMap<String, (u64, i64)> = BTreeMap::new();
     for (denial, times) in &denied.kinds {
-        let command = command(denial);
+        let rule = rules.get(denial);
+        let command = rule.map_or_else(|| command(denial), |acl| blocked(denial, acl));
         if remote.json {
             let mut line = serde_json::to_value(denial)?;
             line["count"] = times.count.into();
             line["last_ms"] = times.last_ms.into();
             line["command"] = json!(command);
+            line["denied_by"] = json!(rule.map(ToString::to_string));
             connection::print_json(&line)?;
             continue;
         }
@@ -45,6 +48,32 @@ pub(super) async fn list(remote: &RemoteArgs, client: &Client) -> Result<ExitCod
         connection::note(&format!("node {node} did not report its denials"));
     }
     Ok(ExitCode::from(u8::from(!denied.silent.is_empty())))
+}
+
+/// The DENY that matches each request, if there is one. Earlier releases refuse the question.
+async fn deny_rules(client: &Client) -> Result<BTreeMap<Denial, Acl>> {
+    let answer = send(client, &FurtherQuestion::DenyRules).await?;
+    Ok(match serde_json::from_slice(&answer) {
+        Ok(FurtherReply::DenyRules(rules)) => rules.into_iter().collect(),
+        _ => BTreeMap::new(),
+    })
+}
+
+/// The command that removes the DENY for a request. It is a comment, because operators run the whole list.
+fn blocked(denial: &Denial, acl: &Acl) -> String {
+    let pattern = match acl.pattern_type {
+        PatternType::Prefixed => " --prefixed",
+        PatternType::Literal => "",
+    };
+    format!(
+        "# a DENY blocks {} for {}, and no ALLOW overrides it: dlog acl remove --deny={} --operation {} {}{pattern} --host={}",
+        word(denial.operation.name()),
+        quoted(&denial.principal),
+        quoted(&acl.principal.to_string()),
+        word(acl.operation.name()),
+        super::resource_option(acl.resource_type, &acl.name),
+        quoted(&acl.host.to_string()),
+    )
 }
 
 /// The command that allows a denied request, for a shell.
@@ -77,6 +106,30 @@ fn command(denial: &Denial) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deny_is_printed_as_a_comment_on_one_line() {
+        let denial = Denial {
+            principal: "User:ada".to_owned(),
+            host: "10.0.0.5".to_owned(),
+            operation: Operation::Read,
+            resource_type: ResourceType::Group,
+            resource: "a\nbc".to_owned(),
+        };
+        let acl = Acl {
+            resource_type: ResourceType::Group,
+            pattern_type: PatternType::Prefixed,
+            name: "a\nb".into(),
+            principal: "Group:new hires".parse().unwrap(),
+            host: "10.0.0.0/8".parse().unwrap(),
+            operation: Operation::All,
+            permission: dlog_security::acl::Permission::Deny,
+        };
+        assert_eq!(
+            blocked(&denial, &acl),
+            r##"# a DENY blocks read for User:ada, and no ALLOW overrides it: dlog acl remove --deny='Group:new hires' --operation all --group="$(printf 'a\012b')" --prefixed --host=10.0.0.0/8"##
+        );
+    }
 
     #[test]
     fn commands_are_quoted_for_a_shell() {

@@ -76,6 +76,19 @@ pub(super) struct Filter {
 }
 
 impl Filter {
+    /// Selects all ACLs whose pattern matches a resource.
+    pub(super) fn applying_to(kind: ResourceType, name: &str) -> Self {
+        Self {
+            principal: None,
+            permission: ANY,
+            host: None,
+            resource_type: kind.code(),
+            name: Some(name.to_owned()),
+            pattern_type: MATCH,
+            operation: ANY,
+        }
+    }
+
     pub(super) fn fields(&self) -> AclFields<'_> {
         AclFields {
             resource_type: self.resource_type,

@@ -77,6 +77,12 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
             connection::check_position(arguments.from(), ends, are_all)?;
         }
     }
+    let starts_at_end_by_default = arguments.from.is_none() && arguments.from() == Position::End;
+    if starts_at_end_by_default && output.is_terminal {
+        connection::note(
+            "waiting for new records; to read the existing ones, add --from beginning",
+        );
+    }
     reading.show_progress();
     while !output.is_full() {
         let Some(polled) = reading.next().await? else {

@@ -156,7 +156,7 @@ impl<'a> KeySearch<'a> {
                     "without READ on {topic}, murmur2 places tombstones, and they may miss the keys of other clients: see --partitioner"
                 ));
                 self.state = State::Off;
-            } else if may_pass && began.elapsed() < self.arguments.delivery_timeout {
+            } else if may_pass && began.elapsed() < self.arguments.delivery_timeout.retries {
                 sleep(RETRY_PAUSE).await;
                 // The next attempt reports a failure.
                 let _ = self.client.refresh(topic, false).await;
@@ -211,7 +211,7 @@ impl<'a> KeySearch<'a> {
         }
         let config = ConsumerConfig::default();
         let mut reader = RangeReader::new(self.client.clone(), topic, ranges, config);
-        while let Some(answers) = reader.read(self.arguments.delivery_timeout).await? {
+        while let Some(answers) = reader.read(self.arguments.delivery_timeout.retries).await? {
             for fetched in answers {
                 for record in fetched.records(topic) {
                     let record = record?;
