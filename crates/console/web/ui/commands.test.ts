@@ -30,7 +30,9 @@ async function runBarCommands(page: Page, fragments: string[]): Promise<void> {
 
 /** Submits the open dialog by running its command. */
 async function runDialog(page: Page): Promise<void> {
-  await cluster.shell(await page.locator("dialog .well code").innerText());
+  const line = await page.locator("dialog .well code").innerText();
+  // A person confirms this command on the terminal.
+  await cluster.shell(line.replace("schema delete", "schema delete --yes"));
   await button(page, "Cancel").click();
 }
 
