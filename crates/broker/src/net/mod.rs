@@ -4,7 +4,7 @@
 //! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `registry` has the
 //! open connections, `usage` their bytes and topics, and `fetches` their last fetches; `clients` lists them. `listener` binds ports,
 //! `accept` begins connections within the limits of `counts`, and `ending` logs their end. `outdated` limits the requests of a node
-//! whose metadata are behind. `request_time` applies the quota `request_percentage`, and `holding` applies `producer_byte_rate`.
+//! whose metadata is outdated. `request_time` applies the quota `request_percentage`, and `holding` applies `producer_byte_rate`.
 
 pub(crate) mod accept;
 mod backlog;
