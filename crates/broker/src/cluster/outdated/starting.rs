@@ -193,6 +193,13 @@ impl Starting<'_> {
                 None => begun.elapsed() >= time_limit,
             };
             if has_waited || (!is_joining && voters.iter().all(has_answered)) {
+                tracing::debug!(
+                    other_voters = ?Vec::from_iter(voters.iter().map(|it| it.node)),
+                    own_end = self.stored.end(),
+                    ends = ?Vec::from_iter(answers.values().map(|it| (it.voter.node, it.end))),
+                    committed,
+                    "comparing the metadata log with those of other nodes"
+                );
                 match (
                     conclude(self.stored, self.runs, &answers, committed),
                     agreed,

@@ -194,14 +194,25 @@ fn find_restored(
     restored.filter(|voter| voters.contains(voter)).collect()
 }
 
+/// Whether the newest response shows that the quorum has replaced this voter, and no other one. The remaining voters then commit
+/// entries with a node that is unknown here.
+fn is_only_replaced_voter(own: VoterId, voters: &BTreeSet<VoterId>, answers: &Answers) -> bool {
+    let newest = answers.values().max_by_key(|answer| answer.end);
+    newest.is_some_and(|newest| {
+        let remains = |voter: &VoterId| newest.registrations.iter().any(|it| it.0 == *voter);
+        voters.iter().filter(|it| !remains(it)).eq([&own])
+    })
+}
+
 /// Decides on the folder of a node by the answers of others, if so many entries are committed.
 ///
-/// *Voters that were not restored have all committed entries between them, if they are a majority.* Up to `voters - majority`
-/// of them may lack an entry: they stopped before it reached them. If more lack it, some of them were restored unnoticed,
+/// *Without a restore, the voters that lack a committed entry are not a majority.* If they are, some of them were restored unnoticed,
 /// and the votes of all that lack it do not count.
 ///
-/// Raft uses a new set of voters as soon as it is appended, but earlier entries were committed by the previous set. Missing entries
-/// therefore prove nothing until the change is committed. In a joint configuration, either set may have committed the last entries.
+/// - Raft uses a new set of voters as soon as it is appended, but earlier entries were committed by the previous set. Missing entries
+///   therefore prove nothing until the change is committed. In a joint configuration, either set may have committed the last entries.
+/// - Two voters can add a third one without a joint configuration, and one of the two may miss that change and all later entries.
+///   Both must have only the entry that made them the voters.
 fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64) -> Verdict {
     let mut proofs = answers
         .values()
@@ -214,21 +225,28 @@ fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64
     if voters.is_empty() {
         return Verdict::Current;
     }
-    // A node that did not answer may have the newest metadata.
-    let lacks_committed = |voter: &VoterId| match answers.get(voter) {
-        Some(answer) => answer.end < committed,
-        None => *voter == stored.voter && stored.end() < committed,
-    };
     let restored = find_restored(stored, answers, &voters);
-    let others = voters.difference(&restored);
-    let lacking: BTreeSet<_> = others
-        .copied()
-        .filter(|voter| lacks_committed(voter))
-        .collect();
+    let voters_with_fewer_entries = |count: u64| -> BTreeSet<VoterId> {
+        // A node that did not answer may have the newest metadata.
+        let has_fewer = |voter: &VoterId| match answers.get(voter) {
+            Some(answer) => answer.end < count,
+            None => *voter == stored.voter && stored.end() < count,
+        };
+        let others = voters.difference(&restored);
+        others.copied().filter(has_fewer).collect()
+    };
     let voter_sets = membership.get_joint_config();
-    let is_settled = membership.log_id().is_none_or(|it| it.index < committed);
-    let is_lost = is_settled && !voter_sets.iter().any(|it| has_majority(it, &lacking));
-    if is_lost && lacking.contains(&stored.voter) {
+    let change_end = membership.log_id().map_or(0, |it| it.index + 1);
+    let lacking = voters_with_fewer_entries(committed);
+    let lacking_change = voters_with_fewer_entries(change_end);
+    let is_lost = change_end <= committed
+        && voter_sets
+            .iter()
+            .all(|it| is_majority(it, &lacking) || !has_majority(it, &lacking_change));
+    if is_lost
+        && lacking.contains(&stored.voter)
+        && !is_only_replaced_voter(stored.voter, &voters, answers)
+    {
         return Verdict::Outdated(Outdated::Lacking);
     }
     let mut outdated = restored;
@@ -242,6 +260,11 @@ fn judge(stored: &StoredMetadata, runs: &Runs, answers: &Answers, committed: u64
     } else {
         Verdict::Current
     }
+}
+
+/// Whether these nodes include a majority of the voters.
+fn is_majority(voters: &BTreeSet<VoterId>, nodes: &BTreeSet<VoterId>) -> bool {
+    voters.intersection(nodes).count() > voters.len() / 2
 }
 
 /// Whether a majority of the voters remains without the excluded ones.
@@ -400,6 +423,45 @@ mod tests {
         assert_eq!(verdict_after_change(19, sets, &ends), Verdict::Current);
         let after_commit = verdict_after_change(17, sets, &ends);
         assert_eq!(after_commit, Verdict::Split(Split::Newest));
+    }
+
+    /// A directory with `end` entries. Entry `changed` has made these nodes the voters.
+    fn with_voters(node: i32, end: u64, changed: u64, voters: &[i32]) -> (StoredMetadata, i64) {
+        let mut stored = folder(node, end, [1, 2, 3]);
+        let voters = voters.iter().copied().map(voter).collect();
+        let members = Membership::new_with_defaults(vec![voters], (1..=4).map(voter));
+        let entry = LogId::new_term_index(1, changed);
+        stored.newest.membership = StoredMembership::new(Some(entry), members);
+        (stored, i64::from(node))
+    }
+
+    #[test]
+    fn one_of_two_voters_may_miss_the_addition_of_a_third() {
+        let own = with_voters(2, 10, 8, &[1, 2]);
+        let added = with_voters(3, 18, 12, &[1, 2, 3]);
+        assert_eq!(verdict(&own, &[&added]), Verdict::Current);
+        assert_eq!(verdict(&added, &[&own]), Verdict::Current);
+        // The third voter has committed an entry, but has not received the change yet.
+        let learner = with_voters(3, 12, 8, &[1, 2]);
+        assert_eq!(verdict(&own, &[&learner]), Verdict::Current);
+        assert_eq!(verdict(&learner, &[&own]), Verdict::Current);
+        let restored = with_voters(1, 10, 8, &[1, 2]);
+        let lacking = Verdict::Outdated(Outdated::Lacking);
+        assert_eq!(verdict(&own, &[&restored, &added]), lacking);
+    }
+
+    #[test]
+    fn a_voter_that_was_replaced_while_it_was_down_keeps_its_directory() {
+        let own = with_voters(2, 10, 8, &[1, 2, 3]);
+        let lagging = with_voters(3, 16, 14, &[1, 3, 4]);
+        let newest = with_voters(1, 18, 14, &[1, 3, 4]);
+        assert_eq!(verdict(&own, &[&lagging, &newest]), Verdict::Current);
+        // Node 3 was restored. Nodes 2 and 3 must not elect a controller as the former voters.
+        let restored = with_voters(3, 10, 8, &[1, 2, 3]);
+        let lacking = Verdict::Outdated(Outdated::Lacking);
+        assert_eq!(verdict(&restored, &[&own, &newest]), lacking);
+        let both_replaced = with_voters(1, 18, 14, &[1, 4]);
+        assert_eq!(verdict(&own, &[&restored, &both_replaced]), lacking);
     }
 
     #[test]
