@@ -18,8 +18,9 @@ mod state;
 
 pub use partition::{
     AcknowledgeError, AcknowledgeKind, AcknowledgementBatch, Acquire, AcquireMode, Acquired,
-    Content, Delay, Hold, Letters, LoadError, Offer, Reading, Rules, Scan, Scanned, ShareLimits,
-    SharePartition, Span, StateWrite, Unfinished, WindowCounts, check_acknowledgements,
+    Content, Delay, Events, Hold, Letters, LoadError, Offer, Reading, Rules, Scan, Scanned,
+    ShareLimits, SharePartition, Span, StateWrite, Unfinished, WindowCounts,
+    check_acknowledgements,
 };
 pub use session::{FetchStep, ReleasedSession, SessionError, SessionKey, ShareSessions};
 pub use state::{

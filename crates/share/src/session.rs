@@ -191,6 +191,16 @@ impl ShareSessions {
         Ok(false)
     }
 
+    /// Whether this session exists.
+    pub fn contains(&self, key: &SessionKey) -> bool {
+        self.sessions.contains_key(key)
+    }
+
+    /// The session that ends when this connection is closed.
+    pub fn of_connection(&self, connection: u64) -> Option<&SessionKey> {
+        self.connections.get(&connection)
+    }
+
     /// Whether any member of this group has a session.
     pub fn has_members(&self, group: &str) -> bool {
         self.members.contains_key(group)

@@ -2,5 +2,6 @@
 #![allow(missing_docs, clippy::unwrap_used)] // A test program has no readers, and fails by panics.
 
 mod golden;
+mod last_attempts;
 mod partition_seeds;
 mod state;

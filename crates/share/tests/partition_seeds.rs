@@ -233,6 +233,8 @@ impl Run {
     fn fetch(&mut self, max_records: i64) {
         let member = self.member();
         self.partition.raise_start(self.log_start);
+        let held = self.locks.values().filter(|it| it.0 == member).count();
+        assert_eq!(self.partition.held_by(member), held as i64);
         let mut taken = self.pick(&member.into(), max_records);
         if taken.is_empty() {
             taken = self.acquire_batches(&member.into(), max_records);

@@ -200,7 +200,10 @@ fn apply(kind: AcknowledgeKind, run: &mut Run, rules: &Rules, time: Time) {
     let mut lock = lock.clone();
     let outcome = match kind {
         AcknowledgeKind::Accept | AcknowledgeKind::Gap => Outcome::Done,
-        AcknowledgeKind::Release => after_release(run, rules, Some(time)),
+        AcknowledgeKind::Release => {
+            run.is_suspect = false;
+            after_release(run, rules, Some(time))
+        }
         AcknowledgeKind::Reject => given_up(Cause::Rejected, rules),
         AcknowledgeKind::Renew => {
             lock.until_ms = time.monotonic_ms.saturating_add(rules.limits.lock_ms);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::SharePartition;
+use super::release::needs_isolation;
 use super::rules::{Rules, ShareLimits};
 use super::runs::{Lock, Run, RunState};
 
@@ -106,6 +107,9 @@ fn end_of_batch(spans: &[Span], offset: i64) -> i64 {
 /// The most records in the next delivery of a run, if it has failed often. Such records are delivered in ever smaller groups, and not
 /// together with others. So a record that no consumer can process reaches the delivery limit alone.
 pub(super) fn careful_group(run: &Run, limits: &ShareLimits) -> Option<i64> {
+    if needs_isolation(run, limits) {
+        return Some(1);
+    }
     if run.deliveries < limits.max_deliveries.div_ceil(2).max(2) {
         return None;
     }
@@ -202,7 +206,7 @@ impl SharePartition {
         limits: &ShareLimits,
     ) -> bool {
         let last = last.min(self.next - 1);
-        let mut from = base.max(self.start);
+        let (mut from, first_available) = (base.max(self.start), self.first_available());
         while acquisition.left > 0 && from <= last {
             let found = self
                 .runs
@@ -211,7 +215,9 @@ impl SharePartition {
             let Some((first, run)) = found else { break };
             let (first, end) = (first.max(from), run.last.min(last));
             let careful = careful_group(run, limits);
-            if careful.is_some() && !acquisition.taken.is_empty() {
+            // An earlier record has become available during the read, so `next_isolated` has not announced this one.
+            let is_unannounced = needs_isolation(run, limits) && first_available != Some(first);
+            if is_unannounced || (careful.is_some() && !acquisition.taken.is_empty()) {
                 return false;
             }
             let stop = match careful {
@@ -231,6 +237,12 @@ impl SharePartition {
     /// Acquires records that were never delivered.
     fn take_new(&mut self, acquisition: &mut Acquisition<'_>, base: i64, last: i64, rules: &Rules) {
         self.extend(base - 1, RunState::Done);
+        // A small fetch would otherwise pass an aborted batch in many steps.
+        for &(first, end) in acquisition.request.aborted {
+            if first <= self.next {
+                self.extend(end.min(last), RunState::Done);
+            }
+        }
         let room = rules.window - self.unfinished();
         let (first, count) = (self.next, acquisition.left.min(room));
         if first > last || count <= 0 {
@@ -254,6 +266,7 @@ impl SharePartition {
             run.deliveries = deliveries;
             run.cohort = cohort;
         });
+        self.count_delivery(first, last, deliveries);
         acquisition.add(first, last, deliveries);
     }
 

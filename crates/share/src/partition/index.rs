@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use dlog_storage::planted::{Fault, is_planted};
 
-use super::pick::Fetcher;
 use super::rules::Reading;
 use super::runs::{RunState, Runs};
 
@@ -20,8 +19,8 @@ pub(super) struct Index {
     pub(super) scanned: i64,
     /// A batch whose records cannot be read. The scan waits until it is finished.
     pub(super) unreadable: Option<(i64, i64)>,
-    /// The members that have fetched lately.
-    pub(super) members: BTreeMap<Arc<str>, Fetcher>,
+    /// The members that have fetched recently, each with the time of its last fetch by the monotonic clock.
+    pub(super) members: BTreeMap<Arc<str>, i64>,
     /// The hash of each record's key, by offset.
     records: BTreeMap<i64, Option<u64>>,
     /// The queues: hash and offset.

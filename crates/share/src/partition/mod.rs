@@ -45,7 +45,7 @@ pub use pick::Offer;
 pub use rules::{Reading, Rules, ShareLimits};
 use runs::{Due, Outcome, Run, RunState, Runs};
 pub use scan::{Content, Delay, Scan, Scanned};
-pub use status::{Hold, Unfinished, WindowCounts};
+pub use status::{Events, Hold, Unfinished, WindowCounts};
 use store::Writes;
 use timers::Timers;
 
@@ -100,8 +100,8 @@ pub struct SharePartition {
     dropped_before: i64,
     /// No acquisition lock expires before this, by the monotonic clock.
     earliest_lock_ms: i64,
-    /// Unfinished records that retention or compaction has deleted, and that the caller has not taken yet.
-    deleted: i64,
+    /// The events that the caller has not taken yet.
+    events: Events,
 }
 
 impl SharePartition {
@@ -127,7 +127,7 @@ impl SharePartition {
             search_from: start,
             dropped_before: start,
             earliest_lock_ms: i64::MAX,
-            deleted: 0,
+            events: Events::default(),
         };
         for batch in batches {
             let (first, last, expected) = (batch.first, batch.last, partition.next);
@@ -196,7 +196,7 @@ impl SharePartition {
             return;
         }
         if log_start > self.dropped_before {
-            self.drop_deleted(self.dropped_before.max(self.start), log_start - 1);
+            self.finish_deleted(self.dropped_before.max(self.start), log_start - 1, true);
             self.dropped_before = log_start;
         }
         if let Some(index) = &mut self.index {
@@ -207,21 +207,45 @@ impl SharePartition {
     /// Finishes the offsets in `first..=last` that wait for a delivery, because the log has no records there. Another replica may
     /// still have the records, so the change is stored.
     pub fn drop_deleted(&mut self, first: i64, last: i64) {
+        self.finish_deleted(first, last, false);
+    }
+
+    /// `counts_unread` says whether offsets that were never read count as deleted records. In a gap of the log they may never have
+    /// had records.
+    fn finish_deleted(&mut self, first: i64, last: i64, counts_unread: bool) {
         self.extend(last, RunState::Available);
         for (first, last) in self.runs.find(first, last, RunState::is_idle) {
             let is_delivered = self.runs.at(first).is_some_and(|it| it.1.deliveries > 0);
-            self.deleted += match &self.index {
-                _ if is_delivered => last - first + 1,
-                Some(index) => index.count_in(first, last),
-                None => 0,
+            let (scanned_records, first_unread) = match &self.index {
+                Some(index) => (index.count_in(first, last), index.scanned.max(first)),
+                None => (0, first),
+            };
+            self.events.deleted += if is_delivered {
+                last - first + 1
+            } else if counts_unread {
+                scanned_records + (last + 1 - first_unread).max(0)
+            } else {
+                scanned_records
             };
             self.begin_change(first, last, |_| Outcome::Done);
         }
     }
 
-    /// Returns the number of records in the window that were deleted since the last call.
+    /// Returns the number of unfinished records that were deleted since the last call of this method or of
+    /// [`take_events`](Self::take_events).
     pub fn take_deleted(&mut self) -> i64 {
-        std::mem::take(&mut self.deleted)
+        std::mem::take(&mut self.events.deleted)
+    }
+
+    /// Returns the events since the last call.
+    pub fn take_events(&mut self) -> Events {
+        std::mem::take(&mut self.events)
+    }
+
+    fn count_delivery(&mut self, first: i64, last: i64, delivery_count: u16) {
+        if delivery_count > 1 {
+            self.events.redeliveries += last - first + 1;
+        }
     }
 
     /// Extends the window up to `last`, if it ends before that.
@@ -303,5 +327,7 @@ fn loaded(batch: &StateBatch, rules: &Rules, time: Time) -> Run {
         state,
         deliveries: count,
         cohort: u32::try_from(batch.last - batch.first + 1).unwrap_or(u32::MAX),
+        // The stored state does not say how the last delivery ended.
+        is_suspect: count > 0,
     }
 }

@@ -1,26 +1,14 @@
 //! Delivers single records from the index, the oldest first.
 //!
-//! Members own no keys. A fetch acquires at most its member's share of the keys. A new member starts with at most 16 keys per
-//! partition, and each full fetch doubles that limit, so that the first member leaves keys for the others.
+//! Members own no keys. A fetch acquires at most its member's share of the keys.
 
 use std::sync::Arc;
 
 use super::SharePartition;
 use super::acquire::{Acquired, add_range, careful_group};
+use super::release::needs_isolation;
 use super::rules::Rules;
 use super::runs::{Lock, RunState};
-
-/// The most keys in a member's first fetch.
-const FIRST_FETCH_RECORDS: i64 = 16;
-
-/// A member that fetches with order per key.
-#[derive(Debug, Clone)]
-pub(super) struct Fetcher {
-    /// The time of its last fetch, by the monotonic clock.
-    fetched_ms: i64,
-    /// The most records in its next fetch. It grows by each record that the member gets, so full fetches double it.
-    max_records: i64,
-}
 
 /// The caller's answer for a record that could be acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,13 +42,6 @@ impl SharePartition {
         let most = max_records.min(share).min(self.free_locks(rules));
         let taken = self.choose(most, rules, offer);
         let count = taken.iter().map(|it| it.last - it.first + 1).sum::<i64>();
-        if let Some(fetcher) = self
-            .index
-            .as_mut()
-            .and_then(|it| it.members.get_mut(member))
-        {
-            fetcher.max_records = fetcher.max_records.saturating_add(count);
-        }
         let lock = Lock {
             member: member.clone(),
             until_ms: now_ms.saturating_add(rules.limits.lock_ms),
@@ -71,27 +52,23 @@ impl SharePartition {
                 run.deliveries = range.delivery_count;
                 run.cohort = u32::try_from(count).unwrap_or(u32::MAX);
             });
+            self.count_delivery(range.first, range.last, range.delivery_count);
         }
         taken
     }
 
     /// The most records of one fetch: with order, the member's share of the keys. Otherwise one member would lock all keys.
-    /// The first member to fetch cannot know how many follow, so each member begins with small fetches.
     fn share_of(&mut self, member: &Arc<str>, rules: &Rules, now_ms: i64) -> i64 {
         let Some(index) = self.index.as_mut().filter(|index| index.is_ordered) else {
             return i64::MAX;
         };
         index.close_holes(&self.runs);
         let members = &mut index.members;
-        members.retain(|_, it| now_ms - it.fetched_ms <= rules.limits.lock_ms);
-        let fetcher = members.entry(member.clone()).or_insert(Fetcher {
-            fetched_ms: now_ms,
-            max_records: FIRST_FETCH_RECORDS,
-        });
-        fetcher.fetched_ms = now_ms;
-        let (max_records, members) = (fetcher.max_records, members.len() as i64);
+        members.retain(|_, fetched_ms| now_ms - *fetched_ms <= rules.limits.lock_ms);
+        members.insert(member.clone(), now_ms);
+        let members = members.len() as i64;
         let keys = index.ready_count() + self.runs.tally().locked;
-        max_records.min((keys + members - 1) / members)
+        (keys + members - 1) / members
     }
 
     fn choose(
@@ -106,10 +83,14 @@ impl SharePartition {
             .as_ref()
             .and_then(|it| it.ready_from(from).next())
         {
+            let is_first_ready = from == 0;
             from = offset + 1;
             let Some((_, run)) = self.runs.at(offset).filter(|_| left > 0) else {
                 break;
             };
+            if needs_isolation(run, &rules.limits) && !is_first_ready {
+                continue;
+            }
             let group = careful_group(run, &rules.limits);
             let fits = group.is_some() == is_careful && group != Some(1);
             if !taken.is_empty() && !fits {

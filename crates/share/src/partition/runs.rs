@@ -122,6 +122,23 @@ impl Tally {
     }
 }
 
+/// The number of acquired offsets of each member that has any.
+#[derive(Debug, Clone, Default)]
+struct LockCounts(BTreeMap<Arc<str>, i64>);
+
+impl LockCounts {
+    fn add(&mut self, state: &RunState, offsets: i64) {
+        let RunState::Acquired(lock) = state else {
+            return;
+        };
+        match self.0.get_mut(&lock.member) {
+            Some(count) if *count + offsets == 0 => drop(self.0.remove(&lock.member)),
+            Some(count) => *count += offsets,
+            None => drop(self.0.insert(lock.member.clone(), offsets)),
+        }
+    }
+}
+
 /// A run without its first offset, which is its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Run {
@@ -132,6 +149,8 @@ pub(super) struct Run {
     pub(super) deliveries: u16,
     /// How many records were acquired together in the last delivery.
     pub(super) cohort: u32,
+    /// Whether the last delivery may have ended without an acknowledgement, as it does when the member crashes.
+    pub(super) is_suspect: bool,
 }
 
 impl Run {
@@ -142,12 +161,14 @@ impl Run {
             state,
             deliveries: 0,
             cohort: 0,
+            is_suspect: false,
         }
     }
 
     fn is_like(&self, other: &Self) -> bool {
         self.deliveries == other.deliveries
             && self.cohort == other.cohort
+            && self.is_suspect == other.is_suspect
             && self.state == other.state
     }
 
@@ -156,6 +177,7 @@ impl Run {
         self.state = RunState::Done;
         self.deliveries = 0;
         self.cohort = 0;
+        self.is_suspect = false;
     }
 }
 
@@ -164,6 +186,7 @@ impl Run {
 pub(super) struct Runs {
     map: BTreeMap<i64, Run>,
     tally: Tally,
+    lock_counts: LockCounts,
 }
 
 impl Runs {
@@ -177,6 +200,11 @@ impl Runs {
 
     pub(super) fn tally(&self) -> Tally {
         self.tally
+    }
+
+    /// Number of offsets that a member has acquired and not acknowledged.
+    pub(super) fn held_by(&self, member: &str) -> i64 {
+        self.lock_counts.0.get(member).copied().unwrap_or(0)
     }
 
     /// The run that contains `offset`, with its first offset.
@@ -220,6 +248,7 @@ impl Runs {
         }
         let last = run.last;
         self.tally.add(&run.state, last - first + 1);
+        self.lock_counts.add(&run.state, last - first + 1);
         self.map.insert(first, run);
         self.join(first, last);
     }
@@ -236,8 +265,10 @@ impl Runs {
         for (&at, run) in self.map.range_mut(first..=last) {
             let offsets = run.last - at + 1;
             self.tally.add(&run.state, -offsets);
+            self.lock_counts.add(&run.state, -offsets);
             change(at, run);
             self.tally.add(&run.state, offsets);
+            self.lock_counts.add(&run.state, offsets);
         }
         self.join(first, last);
     }

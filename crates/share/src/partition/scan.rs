@@ -171,11 +171,11 @@ impl SharePartition {
 
     /// Each replica skips the same batches. So they need no write of their own, unless the window already has their offsets.
     fn pass_skipped(&mut self, last: i64) -> bool {
-        let deleted = self.deleted;
+        let deleted = self.events.deleted;
         if !self.pass_hole_before(self.next.min(last + 1)) {
             return false;
         }
-        self.deleted = deleted;
+        self.events.deleted = deleted;
         self.extend(last, RunState::Done);
         self.with_index(|index| index.scanned = last + 1);
         true

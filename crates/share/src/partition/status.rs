@@ -26,6 +26,26 @@ pub struct WindowCounts {
     pub is_full: bool,
 }
 
+/// The numbers of records that something has happened to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Events {
+    /// Retention or compaction deleted them before they were finished.
+    pub deleted: i64,
+    /// Their locks expired.
+    pub expired_locks: i64,
+    /// They were delivered again.
+    pub redeliveries: i64,
+}
+
+impl std::ops::AddAssign for Events {
+    fn add_assign(&mut self, other: Self) {
+        self.deleted = self.deleted.saturating_add(other.deleted);
+        self.expired_locks = self.expired_locks.saturating_add(other.expired_locks);
+        self.redeliveries = self.redeliveries.saturating_add(other.redeliveries);
+    }
+}
+
 /// The reason why a record is not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Hold {
@@ -74,6 +94,22 @@ impl SharePartition {
                 Some(_) => (rules.window - unfinished) * FREE_PARTS < rules.window,
                 None => unfinished >= rules.window,
             },
+        }
+    }
+
+    /// Number of records that members could fetch now from a log that ends before `log_end`. The offsets after the window count
+    /// unless records that are not ready fill the window.
+    pub fn ready_records(&self, rules: &Rules, log_end: i64) -> i64 {
+        let (ready, unread_from) = match &self.index {
+            Some(index) => (index.ready_count(), index.scanned.max(self.start)),
+            None => (self.runs.tally().available, self.next),
+        };
+        let counts = self.counts(rules);
+        let is_blocked = counts.is_full && (ready + counts.locked) * FREE_PARTS < counts.unfinished;
+        if is_blocked {
+            ready
+        } else {
+            ready + (log_end - unread_from).max(0)
         }
     }
 

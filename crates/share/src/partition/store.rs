@@ -38,7 +38,7 @@ impl Writes {
 
 impl SharePartition {
     /// Begins a change that no member waits for. [`next_write`](Self::next_write) has it.
-    pub(super) fn begin_change(&mut self, first: i64, last: i64, to: impl Fn(&Run) -> Outcome) {
+    pub(super) fn begin_change(&mut self, first: i64, last: i64, to: impl Fn(&mut Run) -> Outcome) {
         self.change(first, last, |run| {
             run.state = RunState::changing(to(run), None);
         });
