@@ -78,7 +78,7 @@ fn a_member_gets_what_is_set_up() {
 }
 
 #[test]
-fn more_members_than_partitions_share_them() {
+fn all_members_share_all_partitions() {
     let topics = Topics::of(&[("jobs", 2)]);
     let mut shell = shell(&topics);
     let first = shell.share_heartbeat(share_join("m0", &["jobs"])).unwrap();
@@ -92,7 +92,7 @@ fn more_members_than_partitions_share_them() {
         let heartbeat = shell
             .share_heartbeat(share_join(member, &["jobs"]))
             .unwrap();
-        assert_eq!(heartbeat.assignment.unwrap().len(), 1, "{member}");
+        assert_eq!(heartbeat.assignment.unwrap().len(), 2, "{member}");
     }
 }
 

@@ -211,7 +211,7 @@ impl ShareGroup {
             .flat_map(|id| self.state_partitions.of_topic(id))
             .filter(|part| self.state_partitions.is_initialized(part))
             .collect();
-        let assigned = simple::assign(&candidates, &parts);
+        let assigned = simple::assign(&candidates, &parts, simple::MAX_ASSIGNMENTS);
         for member_id in self.target.install(assigned, ctx.time) {
             Self::mark(ctx, kind::SHARE_TARGET_MEMBER, &member_id);
         }

@@ -1,8 +1,9 @@
-//! The assignor of share groups (Kafka's `simple`): assigns every partition, gives all members about the
-//! same number, and moves as few as possible.
+//! The assignor of share groups, which has the name of Kafka's `simple`. It assigns every partition to every subscriber, so that
+//! any idle member can fetch any record. Kafka's gives each partition to as few members as possible.
 //!
-//! If all members have the same subscription, the partitions of all topics are distributed together,
-//! otherwise topic by topic. With more members than partitions, several members share a partition.
+//! Above [`MAX_ASSIGNMENTS`], each partition gets only some members. All members then get about the same number of partitions, and
+//! as few as possible move. If all members have the same subscription, the partitions of all topics are distributed together,
+//! otherwise topic by topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +11,10 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::modern::{Assignment, TopicIdPartition};
+
+/// The number of members times partitions up to which all members share all partitions. Each such pair is stored, and is checked in
+/// each fetch of the member.
+pub(super) const MAX_ASSIGNMENTS: usize = 50_000;
 
 /// A member as the assignor sees it.
 #[derive(Debug)]
@@ -26,7 +31,9 @@ pub(super) struct Candidate<'a> {
 pub(super) fn assign(
     members: &[Candidate<'_>],
     parts: &[TopicIdPartition],
+    max_assignments: usize,
 ) -> BTreeMap<Arc<str>, Assignment> {
+    let wanted_sharing = max_assignments / parts.len().max(1);
     let mut dealt: Vec<Vec<TopicIdPartition>> = vec![Vec::new(); members.len()];
     let is_uniform = members
         .windows(2)
@@ -38,12 +45,12 @@ pub(super) fn assign(
         };
         let pool: Vec<TopicIdPartition> = parts.iter().filter(asks).copied().collect();
         let everybody: Vec<usize> = (0..members.len()).collect();
-        deal(members, &everybody, &pool, &mut dealt);
+        deal(members, &everybody, &pool, wanted_sharing, &mut dealt);
     } else {
         for pool in parts.chunk_by(|a, b| a.0 == b.0) {
             let asks = |at: &usize| members[*at].topics.contains(&pool[0].0);
             let readers: Vec<usize> = (0..members.len()).filter(asks).collect();
-            deal(members, &readers, pool, &mut dealt);
+            deal(members, &readers, pool, wanted_sharing, &mut dealt);
         }
     }
     let each = members.iter().zip(dealt);
@@ -51,18 +58,26 @@ pub(super) fn assign(
         .collect()
 }
 
-/// Distributes the partitions of `pool` to the members in `readers`.
+/// Distributes the partitions of `pool` to the members in `readers`. Each partition gets `wanted_sharing` members if there are
+/// that many, and more if some members would otherwise get no partition.
 fn deal(
     members: &[Candidate<'_>],
     readers: &[usize],
     pool: &[TopicIdPartition],
+    wanted_sharing: usize,
     dealt: &mut [Vec<TopicIdPartition>],
 ) {
     if readers.is_empty() || pool.is_empty() {
         return;
     }
+    if wanted_sharing >= readers.len() {
+        for &reader in readers {
+            dealt[reader].extend_from_slice(pool);
+        }
+        return;
+    }
     // How many members share a partition, and how many partitions each of them has then.
-    let sharing = readers.len().div_ceil(pool.len());
+    let sharing = readers.len().div_ceil(pool.len()).max(wanted_sharing);
     let total = sharing * pool.len();
     let quota = |nth: usize| {
         (total * (nth + 1)).div_ceil(readers.len()) - (total * nth).div_ceil(readers.len())
@@ -150,7 +165,25 @@ mod tests {
                         current: before.get(id).unwrap_or(&nothing),
                     });
                 }
-                let after = assign(&members, &parts);
+                for max_assignments in [20, MAX_ASSIGNMENTS] {
+                    let shared = assign(&members, &parts, max_assignments);
+                    for (member, part) in members
+                        .iter()
+                        .flat_map(|m| parts.iter().map(move |p| (m, p)))
+                    {
+                        let is_subscribed = member.topics.contains(&part.0);
+                        let is_read = shared.values().any(|has| has.contains(part));
+                        assert!(is_read || !is_subscribed, "seed {first}: {part:?}");
+                        if members.len() * parts.len() <= max_assignments {
+                            assert_eq!(
+                                shared[member.id].contains(part),
+                                is_subscribed,
+                                "seed {first}"
+                            );
+                        }
+                    }
+                }
+                let after = assign(&members, &parts, 0);
                 assert_eq!(after.len(), members.len(), "seed {first}");
                 for part in &parts {
                     let asked = members.iter().any(|m| m.topics.contains(&part.0));
@@ -177,7 +210,11 @@ mod tests {
                         current: &after[member.id],
                     })
                     .collect();
-                assert_eq!(assign(&again, &parts), after, "seed {first}: nothing moves");
+                assert_eq!(
+                    assign(&again, &parts, 0),
+                    after,
+                    "seed {first}: nothing moves"
+                );
                 before = after;
             }
         }
