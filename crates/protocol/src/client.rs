@@ -47,9 +47,19 @@ impl<R: Request> EncodedRequest<R> {
         client_id: &StrBytes,
         fields: impl FnOnce(&mut FieldWriter),
     ) -> Result<Self, ProtocolError> {
+        Self::by_hand_with_tags(version, client_id, &[], fields)
+    }
+
+    /// As [`Self::by_hand`], for a request that ends with these tagged fields.
+    pub(crate) fn by_hand_with_tags(
+        version: i16,
+        client_id: &StrBytes,
+        tags: &[(u32, &[u8])],
+        fields: impl FnOnce(&mut FieldWriter),
+    ) -> Result<Self, ProtocolError> {
         let mut out = FieldWriter::flexible(256);
         fields(&mut out);
-        out.end();
+        out.tagged(tags);
         let body = out.finish();
         let body = body.map_err(|e| failed::<R>(version, e.to_string()))?;
         Self::build(version, client_id, body.len(), |frame| {

@@ -11,6 +11,8 @@ mod extra;
 mod offsets;
 mod quorum;
 pub mod share;
+#[doc(hidden)]
+pub mod share_acknowledge;
 pub mod share_fetch;
 pub mod streams;
 

@@ -12,7 +12,7 @@ use crate::{EncodedResponse, FieldError, FieldReader, FieldWriter, ProtocolError
 
 /// KIP-1206 (how records are limited) and KIP-1222 (renewals) came with this version of ShareFetch
 /// and ShareAcknowledge.
-const RENEWALS_VERSION: i16 = 2;
+pub(super) const RENEWALS_VERSION: i16 = 2;
 /// The count of finished deliveries (KIP-1226) came with this version of the requests for state.
 const COMPLETE_COUNT_VERSION: i16 = 1;
 /// The count of finished deliveries where a version does not have it, or where it is not known.
@@ -167,14 +167,19 @@ pub fn share_fetch_request(raw: &RawRequest) -> Result<ShareFetchRequest, Protoc
 pub fn share_acknowledge_request(
     raw: &RawRequest,
 ) -> Result<ShareAcknowledgeRequest, ProtocolError> {
-    raw.decode_by_hand(|r| {
-        Ok(ShareAcknowledgeRequest {
-            group_id: owned(r.opt_str("group id")?),
-            member_id: owned(r.opt_str("member id")?),
-            session_epoch: r.i32("session epoch")?,
-            is_renewal: raw.version >= RENEWALS_VERSION && r.bool("renewal")?,
-            topics: acknowledged_topics(r)?,
-        })
+    raw.decode_by_hand(|r| share_acknowledge_fields(r, raw.version))
+}
+
+pub(super) fn share_acknowledge_fields(
+    r: &mut FieldReader<'_>,
+    version: i16,
+) -> Result<ShareAcknowledgeRequest, FieldError> {
+    Ok(ShareAcknowledgeRequest {
+        group_id: owned(r.opt_str("group id")?),
+        member_id: owned(r.opt_str("member id")?),
+        session_epoch: r.i32("session epoch")?,
+        is_renewal: version >= RENEWALS_VERSION && r.bool("renewal")?,
+        topics: acknowledged_topics(r)?,
     })
 }
 
