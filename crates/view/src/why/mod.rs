@@ -2,7 +2,7 @@
 //!
 //! * `reports`: the answers of nodes. `facts`: the facts made of them. `watch`: earlier positions of a group, for rates.
 //! * `blocked`: causes that show at once. `stalled`: members that do not move. `capacity`: members that move too slowly.
-//! * `queue`: the causes that only share groups have. `summary`: their records by state.
+//! * `queue` and `failed_deliveries`: the causes that only share groups have. `summary`: their records by state.
 //! * `connections`: matches members with their fetches. `words`: numbers and names in sentences.
 //!
 //! *A wrong cause is worse than none.* Each cause explains some partitions, and later checks see only the rest. So a hanging member is
@@ -12,6 +12,7 @@ mod blocked;
 mod capacity;
 mod connections;
 mod facts;
+mod failed_deliveries;
 mod queue;
 mod reports;
 mod stalled;
@@ -136,7 +137,13 @@ pub fn why(facts: &Facts) -> Explanation {
         blocked::lost_records,
     ];
     let mut causes: Vec<Cause> = checks.iter().filter_map(|check| check(facts)).collect();
+    if causes.iter().all(|it| it.kind != "lost_records") {
+        causes.extend(failed_deliveries::deleted_records(facts));
+    }
     causes.extend(queue::find(facts));
+    let repeated_work = failed_deliveries::repeated_work(facts);
+    let repeats_work = repeated_work.is_some();
+    causes.extend(repeated_work);
     let is_behind = facts.partitions.iter().any(|it| facts.lags(it));
     let is_undecided = facts.is_undecided();
     let mut is_measuring = is_undecided && facts.window_ms < MAX_COMMIT_PAUSE_MS;
@@ -153,7 +160,7 @@ pub fn why(facts: &Facts) -> Explanation {
             causes.extend(stalls.causes);
             let not_begun = stalled::not_begun(&stalls.others);
             // The lag in the partitions with an offset may fall while the whole lag grows.
-            let may_catch_up = not_begun.is_none();
+            let may_catch_up = not_begun.is_none() && !repeats_work;
             causes.extend(not_begun);
             let found = capacity::find(facts, &stalls.others).into_iter();
             causes.extend(found.filter(|it| may_catch_up || it.kind != "catching_up"));

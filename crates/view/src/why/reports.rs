@@ -46,6 +46,19 @@ pub struct ReportedWindow {
     pub letter_error: Option<String>,
     /// An unfinished offset whose last read from the disk or the store has failed.
     pub unreadable_offset: Option<i64>,
+    /// Number of records whose locks expired in the last five minutes. Earlier releases do not send this and the next two.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub expired_locks: i64,
+    /// Number of repeated deliveries in that time.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub redeliveries: i64,
+    /// Number of unfinished records that retention or compaction deleted in that time.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub deleted: i64,
+}
+
+fn is_zero(count: &i64) -> bool {
+    *count == 0
 }
 
 /// An unfinished record of a share-partition.

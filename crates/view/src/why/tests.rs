@@ -579,6 +579,28 @@ fn a_full_window_with_more_keys_than_members_needs_members() {
 }
 
 #[test]
+fn expired_locks_are_a_cause_even_if_the_lag_falls() {
+    let falling = |change: fn(&mut ReportedWindow)| {
+        let mut facts = queue(3, Hold::Locked, change);
+        flow(&mut facts.partitions[0], 10, 100, 50_000);
+        facts
+    };
+    assert_eq!(kinds(&falling(|_| ())), ["catching_up"]);
+    let facts = falling(|it| (it.expired_locks, it.redeliveries) = (40, 35));
+    assert_eq!(kinds(&facts), ["expired_locks"]);
+    assert!(
+        why(&facts).causes[0]
+            .remedy
+            .contains("share.record.lock.duration.ms")
+    );
+    assert_eq!(kinds(&falling(|it| it.redeliveries = 35)), ["redeliveries"]);
+    assert_eq!(
+        kinds(&falling(|it| it.deleted = 1)),
+        ["lost_records", "catching_up"]
+    );
+}
+
+#[test]
 fn letters_are_a_cause_only_with_an_error() {
     let mut facts = queue(0, Hold::Letter, |it| (it.unfinished, it.letters) = (5, 5));
     flow(&mut facts.partitions[0], 0, 0, 5);
