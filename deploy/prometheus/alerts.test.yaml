@@ -312,7 +312,7 @@ tests:
               runbook: docs/ALERTS.md#dloggroupfallsbehind
       - { eval_time: 35m, alertname: DlogGroupFallsBehind }
 
-  # The dead letters of "stuck" fail, and fill its window. "busy" works on a backlog.
+  # The dead letters of "stuck" fail, and fill its window. "busy" and "slow" work on a backlog.
   - interval: 1m
     input_series:
       - series: dlog_queue_oldest_unfinished_seconds{job="dlog", instance="a", group="stuck"}
@@ -333,7 +333,25 @@ tests:
         values: 10000x30
       - series: dlog_queue_locked_records{job="dlog", instance="a", group="busy"}
         values: 900x30
+      - series: dlog_queue_full_windows{job="dlog", instance="a", group="slow"}
+        values: 1x30
+      - series: dlog_queue_unfinished_records{job="dlog", instance="a", group="slow"}
+        values: 10000x30
+      - series: dlog_queue_locked_records{job="dlog", instance="a", group="slow"}
+        values: 4x30
+      - series: dlog_queue_ready_records{job="dlog", instance="a", group="slow"}
+        values: 5000x30
+      - series: dlog_queue_lost_records_total{job="dlog", instance="a", group="slow"}
+        values: 0x10 7x20
     alert_rule_test:
+      - { eval_time: 5m, alertname: DlogQueueLosesRecords }
+      - eval_time: 20m
+        alertname: DlogQueueLosesRecords
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, group: slow }
+            exp_annotations:
+              summary: Records were deleted before group slow had finished them
+              runbook: docs/ALERTS.md#dlogqueuelosesrecords
       - { eval_time: 5m, alertname: DlogQueueRecordIsOld }
       - { eval_time: 5m, alertname: DlogQueueWindowFull }
       - { eval_time: 5m, alertname: DlogDeadLettersFail }

@@ -223,13 +223,22 @@ groups:
           runbook: docs/ALERTS.md#dlogqueuerecordisold
 
       - alert: DlogQueueWindowFull
-        # A group with a backlog also fills its window, but its members then hold many records.
-        expr: sum by (job, group) (dlog_queue_full_windows and dlog_queue_locked_records * 100 < dlog_queue_unfinished_records) > 0
+        # A group with a backlog also fills its window, but many of its records are then locked or ready.
+        expr: >-
+          sum by (job, group) (dlog_queue_full_windows and dlog_queue_locked_records * 100 < dlog_queue_unfinished_records
+          unless dlog_queue_ready_records * 100 >= dlog_queue_unfinished_records) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "Later records of group {{ $labels.group }} wait, because its window is full"
           runbook: docs/ALERTS.md#dlogqueuewindowfull
+
+      - alert: DlogQueueLosesRecords
+        expr: sum by (job, group) (increase(dlog_queue_lost_records_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Records were deleted before group {{ $labels.group }} had finished them"
+          runbook: docs/ALERTS.md#dlogqueuelosesrecords
 
       - alert: DlogDeadLettersFail
         expr: sum by (job, group) (dlog_queue_failing_letters) > 0

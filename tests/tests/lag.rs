@@ -134,6 +134,9 @@ fn records_that_a_share_group_has_finished_are_no_lag() {
     let server = Server::start(folder.path()).unwrap();
     let cli = Cli::new(server.kafka);
     cli.run(&["topic", "create", "t"]).unwrap();
+    let full_fetches = "dlog.share.fetch.adaptive.enable=false";
+    cli.run(&["group", "config", "g", "--set", full_fetches])
+        .unwrap();
     let mut connection = Connection::open(server.kafka).unwrap();
     let (group, member) = (GroupId("g".into()), StrBytes::from("m"));
     let join = ShareGroupHeartbeatRequest::default()

@@ -31,7 +31,7 @@ use crate::observe::probe;
 use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::preset::Preset;
 use crate::settings::Reloaded;
-use crate::share::letters;
+use crate::share::{self, letters};
 use crate::state::BrokerState;
 use crate::{backup, remote};
 use crate::{internal_topics, reconcile};
@@ -396,6 +396,7 @@ impl Broker {
             |(net, _): &(Net, String)| matches!(net, Net::Inside(_)) || peer_address.is_none();
         let direct = inside.clone().filter(is_direct);
         tasks.spawn(boxed(letters::run(state.coordinators.clone(), direct)));
+        tasks.spawn(boxed(share::monitor::run(state.coordinators.clone())));
         stop_on_failure.disarm();
         Ok(Self {
             state,

@@ -457,10 +457,10 @@ async fn a_share_partition_keeps_its_state_at_another_node() {
     let answer = cluster.client(2).await.call(1, &fetch).await;
     let found = &answer.responses[0].partitions[0];
     assert_eq!((answer.error_code, found.error_code), (0, 0));
-    assert_eq!(found.acquired_records[0].last_offset, 1);
+    assert_eq!(found.acquired_records[0].last_offset, 0);
 
     let accepted = share_acknowledge_request::AcknowledgementBatch::default()
-        .with_last_offset(1)
+        .with_last_offset(0)
         .with_acknowledge_types(vec![1]);
     let accepted = share_acknowledge_request::AcknowledgePartition::default()
         .with_partition_index(partition)
@@ -479,7 +479,7 @@ async fn a_share_partition_keeps_its_state_at_another_node() {
 
     // Node 1 coordinates the group, node 2 knows where the partition ends, node 3 how far the group has got.
     let lags = lags(cluster.client(1).await, &group).await;
-    assert_eq!(lags[&partition], 0);
+    assert_eq!(lags[&partition], 1);
 }
 
 /// How many records a share group has still to process, by partition of its only topic.

@@ -603,10 +603,16 @@ async fn unusual_requests_are_answered_as_kafka_does() {
     let setting = configs::AlterableConfig::default()
         .with_name(text("share.auto.offset.reset"))
         .with_value(Some(text("earliest")));
+    let (name, value) = crate::share_groups::FULL_FETCHES;
+    let full_fetches = server.as_ref().map(|_| {
+        configs::AlterableConfig::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+    });
     let resource = configs::AlterConfigsResource::default()
         .with_resource_type(32)
         .with_resource_name(text(&group))
-        .with_configs(vec![setting]);
+        .with_configs([setting].into_iter().chain(full_fetches).collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     assert_eq!(client.call(1, &request).await.responses[0].error_code, 0);
 

@@ -29,6 +29,9 @@ pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
 
+/// Members get as many records as they request, as in Kafka. `queues::workers` tests the default.
+pub const FULL_FETCHES: (&str, &str) = ("dlog.share.fetch.adaptive.enable", "false");
+
 pub async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, start: i64) -> i16 {
     let partition = initialize::PartitionData::default()
         .with_partition(0)
@@ -156,6 +159,7 @@ async fn ten_records(server: &Server) -> (Client, Uuid) {
         assert_eq!(client.produce("jobs", 0, batch(&values)).await.error, 0);
     }
     assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
+    set(&mut client, FULL_FETCHES.0, FULL_FETCHES.1).await;
     (client, topic)
 }
 
@@ -332,16 +336,15 @@ async fn locks_run_out_and_deliveries_are_limited() {
     assert_eq!(ranges(&a.fetch(10, &[]).await), [(0, 9, 1)]);
     // The long lock starts here: records of the second member must stay locked until it acknowledges them.
     set(&mut client, "share.record.lock.duration.ms", "30000").await;
-    let waits = b.send(600_000, 10, &[]).await;
-    assert_eq!(
-        ranges(&b.receive(waits).await),
-        [(0, 9, 2)],
-        "the locks have run out"
-    );
-    let late = ResponseError::InvalidRecordState.code();
-    assert_eq!(a.says(&[(0, 0, ACCEPT)]).await, late);
-    // Handed out twice: released, it is given up.
-    assert_eq!(b.says(&[(0, 8, RELEASE), (9, 9, ACCEPT)]).await, 0);
+    // After an expired lock, each last attempt is delivered alone.
+    for offset in 0..10 {
+        let waits = b.send(600_000, 10, &[]).await;
+        assert_eq!(ranges(&b.receive(waits).await), [(offset, offset, 2)]);
+        let late = ResponseError::InvalidRecordState.code();
+        assert_eq!(a.says(&[(offset, offset, ACCEPT)]).await, late);
+        // Handed out twice: released, it is given up.
+        assert_eq!(b.says(&[(offset, offset, RELEASE)]).await, 0);
+    }
     assert_eq!(ranges(&a.fetch(10, &[]).await), []);
     server.broker.shutdown().await.unwrap();
 }
@@ -509,6 +512,7 @@ async fn records_of_aborted_transactions_are_left_out_when_asked() {
     let topic = client.topic("jobs").await;
     assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
     set(&mut client, "share.isolation.level", "read_committed").await;
+    set(&mut client, FULL_FETCHES.0, FULL_FETCHES.1).await;
     client.produce("jobs", 0, batch(&["plain"])).await;
     transaction(&server, 7, 0, "aborted", false);
     transaction(&server, 7, 1, "committed", true);
@@ -577,6 +581,7 @@ async fn members_acquire_offloaded_records_except_aborted_ones() {
         .await;
     assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
     set(&mut client, "share.isolation.level", "read_committed").await;
+    set(&mut client, FULL_FETCHES.0, FULL_FETCHES.1).await;
     transaction(&server, 7, 0, "aborted", false);
     client.produce("jobs", 0, batch(&["offloaded"])).await;
     crate::tiering::offload(&server, "jobs").await;

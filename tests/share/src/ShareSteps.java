@@ -131,25 +131,21 @@ final class ShareSteps {
         String name = name("explicit");
         send(name, 0, 10);
         try (KafkaShareConsumer<String, String> consumer = open(name, "explicit")) {
-            List<ConsumerRecord<String, String>> records = some(consumer);
-            while (records.size() < 10) {
-                records.addAll(some(consumer));
+            Set<String> deliveries = new TreeSet<>();
+            while (deliveries.size() < 13) {
+                for (ConsumerRecord<String, String> record : some(consumer)) {
+                    short count = record.deliveryCount().orElseThrow();
+                    Report.check(deliveries.add(record.offset() + "/" + count), record.offset() + " came twice");
+                    consumer.acknowledge(record, switch (count > 1 ? 0 : (int) (record.offset() % 3)) {
+                        case 0 -> AcknowledgeType.ACCEPT;
+                        case 1 -> AcknowledgeType.RELEASE;
+                        default -> AcknowledgeType.REJECT;
+                    });
+                }
+                stored(consumer);
             }
-            for (ConsumerRecord<String, String> record : records) {
-                consumer.acknowledge(record, switch ((int) (record.offset() % 3)) {
-                    case 0 -> AcknowledgeType.ACCEPT;
-                    case 1 -> AcknowledgeType.RELEASE;
-                    default -> AcknowledgeType.REJECT;
-                });
-            }
-            stored(consumer);
-            records = some(consumer);
-            Report.same("released", Set.of(1L, 4L, 7L), offsets(records));
-            for (ConsumerRecord<String, String> record : records) {
-                Report.same("deliveries", Optional.of((short) 2), record.deliveryCount());
-                consumer.acknowledge(record);
-            }
-            stored(consumer);
+            deliveries.removeIf(delivery -> delivery.endsWith("/1"));
+            Report.same("released", Set.of("1/2", "4/2", "7/2"), deliveries);
             nothing(consumer);
         }
         return "accepted and rejected ones stay away, released ones come again";

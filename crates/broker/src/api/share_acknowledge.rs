@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_security::acl::{Operation, Resource};
-use dlog_share::{AcknowledgementBatch, SessionKey, check_acknowledgements};
+use dlog_share::{AcknowledgeKind, AcknowledgementBatch, SessionKey, check_acknowledgements};
+use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -15,6 +16,7 @@ use crate::net::reply::Outcome;
 use crate::partitions::TopicRef;
 use crate::share::{ShareRefusal, TopicPartition, limits};
 use dlog_protocol::newer::share;
+use dlog_protocol::newer::share_acknowledge::{RejectReason, decode_request};
 use dlog_protocol::{ProtocolError, RawRequest};
 
 /// Renewals are known from this version on.
@@ -47,7 +49,8 @@ pub(super) fn session_key(
 /// # Errors
 /// [`ProtocolError`] for a malformed request.
 pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolError> {
-    let request = share::share_acknowledge_request(raw)?;
+    let (request, mut reasons) = decode_request(raw)?;
+    reasons.cold_sort_by_key(|it| it.partition);
     let rights = ctx.rights();
     let refuse = |refusal: ShareRefusal| {
         let reply = share::share_acknowledge_reply(raw, (refusal.error.code(), 0), &[]);
@@ -69,7 +72,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         Err(error) => return refuse(error.into()),
     };
     let may_renew = raw.version >= RENEWALS && request.is_renewal;
-    let mut results = acknowledge(ctx, &rights, &key, request.topics, may_renew).await;
+    let mut results = acknowledge(ctx, &rights, &key, request.topics, &reasons, may_renew).await;
     if is_final {
         ctx.state.share.end_session(&ctx.state, &key);
     }
@@ -89,27 +92,39 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
 }
 
 /// Applies the acknowledgements of a request and waits until they are stored. The result has only partitions
-/// with acknowledgements.
+/// with acknowledgements. `reasons` must be sorted by partition.
 pub(super) async fn acknowledge(
     ctx: &Context,
     rights: &Rights<'_>,
     key: &SessionKey,
     topics: Vec<share::Acknowledged>,
+    reasons: &[RejectReason],
     may_renew: bool,
 ) -> Vec<(TopicPartition, Option<ShareRefusal>)> {
     let mut results = Vec::new();
     let mut waiting = Vec::new();
     let mut readable = ReadableTopics::new(rights);
+    let mut counts = Counts::default();
     for (of, batches) in by_partition(topics) {
+        let later = &reasons[reasons.partition_point(|it| it.partition < of)..];
+        let reasons = &later[..later.partition_point(|it| it.partition == of)];
         let begun = match readable.check(of.0) {
-            Ok(()) => begin(ctx, key, of, &batches, may_renew),
+            Ok(()) => begin(ctx, key, of, &batches, reasons, may_renew),
             Err(error) => Err(error.into()),
         };
+        if begun.is_ok() {
+            batches.iter().for_each(|batch| counts.add(batch));
+        }
         match begun {
             Err(refusal) => results.push((of, Some(refusal))),
             Ok(None) => results.push((of, None)),
             Ok(Some(receiver)) => waiting.push((of, receiver)),
         }
+    }
+    if counts != Counts::default()
+        && let Some(worker) = ctx.state.share.workers.get(key)
+    {
+        worker.record_acknowledgement(counts.finished, counts.released, ctx.state.monotonic_ms());
     }
     for (of, receiver) in waiting {
         let stopped = Err(ShareRefusal::from(ResponseError::CoordinatorNotAvailable));
@@ -117,6 +132,30 @@ pub(super) async fn acknowledge(
         results.push((of, result.err()));
     }
     results
+}
+
+/// The numbers of offsets whose deliveries a request ends.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    finished: i64,
+    released: i64,
+}
+
+impl Counts {
+    fn add(&mut self, batch: &AcknowledgementBatch) {
+        let offsets_per_kind = match batch.kinds.len() {
+            1 => batch.last.saturating_sub(batch.first).saturating_add(1),
+            _ => 1,
+        };
+        for &kind in &batch.kinds {
+            let count = match AcknowledgeKind::from_id(kind) {
+                Some(AcknowledgeKind::Renew) | None => continue,
+                Some(AcknowledgeKind::Release) => &mut self.released,
+                Some(_) => &mut self.finished,
+            };
+            *count = count.saturating_add(offsets_per_kind);
+        }
+    }
 }
 
 /// The topics of a request, as far as the caller may read them.
@@ -169,6 +208,7 @@ fn begin(
     key: &SessionKey,
     of: TopicPartition,
     batches: &[AcknowledgementBatch],
+    reasons: &[RejectReason],
     may_renew: bool,
 ) -> Result<Option<crate::share::Acknowledging>, ShareRefusal> {
     let (_, partition) = ctx.state.find_partition(TopicRef::Id(of.0), of.1)?;
@@ -179,5 +219,5 @@ fn begin(
     check_acknowledgements(batches, may_renew).map_err(|_| ResponseError::InvalidRequest)?;
     let part = ctx.state.share.find(&key.group, of);
     let part = part.ok_or(ResponseError::UnknownTopicOrPartition)?;
-    part.acknowledge(&ctx.state, &key.member, batches)
+    part.acknowledge(&ctx.state, &key.member, batches, reasons)
 }

@@ -549,12 +549,23 @@ impl Cluster {
         request: &PeerRequest,
         time_limit: Duration,
     ) -> Vec<(i32, Option<PeerAnswer>)> {
+        self.ask_others_over(Purpose::Figures, request, time_limit)
+            .await
+    }
+
+    /// As [`Self::ask_others`], on the connections with this purpose.
+    pub(crate) async fn ask_others_over(
+        &self,
+        purpose: Purpose,
+        request: &PeerRequest,
+        time_limit: Duration,
+    ) -> Vec<(i32, Option<PeerAnswer>)> {
         let (image, own) = (self.image(), self.identity.node_id);
         let others = image.brokers().map(|broker| broker.node_id);
         let asked = others.filter(|node| *node != own).map(|node| {
             let is_there = self.is_there(&image, node);
             async move {
-                let answer = self.ask_node(node, Purpose::Figures, request, time_limit);
+                let answer = self.ask_node(node, purpose, request, time_limit);
                 let answer = if is_there { answer.await.ok() } else { None };
                 (node, answer)
             }

@@ -489,7 +489,17 @@ impl Reading<'_> {
                     if !is_pending && let Some(time) = transfer.advance(new_bytes) {
                         deadline += time;
                     }
-                    self.wait_readable(deadline, stop).await?;
+                    match self.wait_readable(deadline, stop).await {
+                        // A worker sends nothing to a leader while it runs a job. Closing would release that job.
+                        Err(Ended::Idle)
+                            if !is_pending
+                                && self.buffer.is_empty()
+                                && self.state.share.connection_holds_records(self.info.id) =>
+                        {
+                            deadline = Instant::now() + idle;
+                        }
+                        waited => waited?,
+                    }
                 }
                 Err(error) => return Err(FrameError::Io(error).into()),
             }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dlog_share::Events;
 use dlog_sort::ColdSort;
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -15,7 +16,33 @@ use crate::state::BrokerState;
 /// A gauge of each group: its name, its help, and its value.
 type Gauge = (&'static str, &'static str, fn(&GroupSums) -> i64);
 
-const GAUGES: [Gauge; 5] = [
+/// A counter of each group: its name, its help, and its value.
+type Counter = (&'static str, &'static str, fn(&Events) -> i64);
+
+const COUNTERS: [Counter; 3] = [
+    (
+        "queue_expired_locks",
+        "Records whose lock expired before their member acknowledged them",
+        |it| it.expired_locks,
+    ),
+    (
+        "queue_redeliveries",
+        "Deliveries of records after their first one",
+        |it| it.redeliveries,
+    ),
+    (
+        "queue_lost_records",
+        "Records that retention or compaction deleted before the share group finished them",
+        |it| it.deleted,
+    ),
+];
+
+const GAUGES: [Gauge; 6] = [
+    (
+        "queue_ready_records",
+        "Records that members could fetch now",
+        |it| it.ready,
+    ),
     (
         "queue_unfinished_records",
         "Unfinished records in the share group's windows",
@@ -45,14 +72,33 @@ const GAUGES: [Gauge; 5] = [
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
     let mut groups = Vec::from_iter(state.share.sums(&state.coordinators));
-    groups
-        .cold_sort_by_key(|(_, it)| Reverse((it.failing_letters, it.full_windows, it.unfinished)));
+    groups.cold_sort_by_key(|(_, it)| {
+        Reverse((
+            it.failing_letters,
+            it.full_windows,
+            it.unfinished + it.ready,
+        ))
+    });
     groups.truncate(MAX_GROUPS);
     for (name, help, value) in GAUGES {
         let values = groups
             .iter()
             .map(|(group, sums)| (GroupLabel::of(group), value(sums)));
         encode::gauges(encoder, name, help, values)?;
+    }
+    let mut events = state.share.counters.by_group();
+    for (group, _) in &groups {
+        // Prometheus would miss the increase of a series that begins above 0.
+        events.entry(group.clone()).or_default();
+    }
+    let mut events = Vec::from_iter(events);
+    events.cold_sort_by_key(|(_, it)| Reverse((it.deleted, it.expired_locks, it.redeliveries)));
+    events.truncate(MAX_GROUPS);
+    for (name, help, value) in COUNTERS {
+        let values = events
+            .iter()
+            .map(|(group, events)| (GroupLabel::of(group), value(events).unsigned_abs()));
+        encode::counters(encoder, name, help, values)?;
     }
     let (lag, now_ms) = (state.lag.known(), state.now_ms());
     let shared = sorted(&lag)
@@ -83,6 +129,6 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     )?;
     let help = "Dead letters discarded because the group lost its dead-letter topic";
     counter("queue_letters_given_up", help, &counters.letters_given_up)?;
-    let help = "Unfinished records in windows that retention or compaction deleted";
+    let help = "Unfinished records of all share groups that retention or compaction deleted";
     counter("queue_deleted_records", help, &counters.deleted_records)
 }

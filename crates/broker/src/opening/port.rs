@@ -33,6 +33,7 @@ use crate::observe::{lag, offline, verify};
 use crate::replication;
 use crate::request_id;
 use crate::runs::Runs;
+use crate::share;
 use crate::state::BrokerState;
 
 /// The reason why a report is not applied.
@@ -374,11 +375,28 @@ impl PeerPort {
             },
             (PeerRequest::ResumeLetters(parts), Some(_)) => match self.state.get() {
                 Some(state) => {
-                    crate::share::letters::resume_here(state, parts);
+                    share::letters::resume_here(state, parts);
                     PeerAnswer::Ack
                 }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
+            (PeerRequest::MonitorQueues(positions), Some(_)) => match self.state.get() {
+                Some(state) => {
+                    share::monitor::handle(state, positions);
+                    PeerAnswer::Ack
+                }
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
+            (PeerRequest::HasReadyRecords(group), Some(_)) => PeerAnswer::HasReadyRecords(
+                self.state
+                    .get()
+                    .is_some_and(|state| share::other_leaders::has_records_here(state, &group)),
+            ),
+            (PeerRequest::ReserveWorker(reservation), Some(_)) => PeerAnswer::WorkerIsFree(
+                self.state
+                    .get()
+                    .is_none_or(|state| share::workers::reservation::handle(state, reservation)),
+            ),
             (PeerRequest::Votes(requested), Some(cluster)) => match self.state.get() {
                 Some(state) => {
                     PeerAnswer::Votes(voting::vote(cluster, &state.partitions, &requested))

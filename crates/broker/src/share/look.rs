@@ -9,6 +9,7 @@ use dlog_share::{Acquire, AcquireMode, Acquired, Span};
 use dlog_storage::{Log, SliceBytes};
 
 use super::read::{ReadBatches, ReadLimits, span_of};
+use super::workers::{Allowance, FetchLimit, Permission};
 use super::{SharePart, ShareRefusal};
 use crate::coordinator::CoordinatorState;
 use crate::error::storage_error_code;
@@ -97,8 +98,32 @@ impl SharePart {
         state: &Arc<CoordinatorState>,
         take: &RecordRequest,
     ) -> Result<AcquireResult, ShareRefusal> {
+        let allowance = |permission| Allowance {
+            permission,
+            limit: FetchLimit::NONE,
+        };
+        match self.take_within(state, take, allowance(Permission::Isolated))? {
+            AcquireResult::Nothing => {
+                self.take_within(state, take, allowance(Permission::Ordinary))
+            }
+            result => Ok(result),
+        }
+    }
+
+    /// Acquires records, as far as the member's allowance permits.
+    pub(crate) fn take_within(
+        self: &Arc<Self>,
+        state: &Arc<CoordinatorState>,
+        take: &RecordRequest,
+        allowance: Allowance,
+    ) -> Result<AcquireResult, ShareRefusal> {
         let log = self.partition().log()?;
-        if let Some(picked) = self.pick(state, take)? {
+        let is_isolated = allowance.permission == Permission::Isolated;
+        let take = &RecordRequest {
+            max_records: take.max_records.min(allowance.limit.preferred),
+            ..take.clone()
+        };
+        if let Some(picked) = self.pick(state, take, is_isolated)? {
             return Ok(AcquireResult::Records(picked));
         }
         for _ in 0..MAX_TRIES {
@@ -109,10 +134,19 @@ impl SharePart {
                 return Ok(AcquireResult::Nothing);
             };
             let spans: Vec<Span> = read.spans.iter().map(span_of).collect();
+            let fits = |last: &Span| last.last_offset - from < allowance.limit.max;
+            let mode = if spans.last().is_none_or(fits) {
+                take.mode
+            } else {
+                AcquireMode::RecordLimit
+            };
             let acquired = self.step(state, |core, now| {
+                if core.next_isolated(&now.rules).is_some() != is_isolated {
+                    return Vec::new();
+                }
                 let request = Acquire {
                     member: &take.member,
-                    mode: take.mode,
+                    mode,
                     max_records: take.max_records,
                     batch_size: take.batch_size,
                     fetch_offset: from,

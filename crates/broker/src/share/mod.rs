@@ -8,7 +8,10 @@
 //! | `read`, `look` | read whole batches, and acquire them |
 //! | `load`, `decode`, `memory`, `pick` | the same for single records, in queues with order or delays |
 //! | `letters` | write dead letters |
-//! | `settings`, `status` | the settings of a group, and its figures |
+//! | `workers` | limit the records that each member gets |
+//! | `other_leaders` | end a fetch early if its member could get records elsewhere |
+//! | `monitor` | keep the share-partitions of groups without members loaded |
+//! | `settings`, `warnings`, `status` | the settings of a group, and its metrics |
 //!
 //! *A session that is lost releases the records of its
 //! member. A share-partition is served by one [`SharePart`] at a time: a retired one hands out and stores nothing any more.*
@@ -18,6 +21,8 @@ pub(crate) mod letters;
 mod load;
 mod look;
 mod memory;
+pub(crate) mod monitor;
+pub(crate) mod other_leaders;
 mod part;
 pub mod persister;
 mod pick;
@@ -28,13 +33,15 @@ pub(crate) mod settings;
 pub mod setup;
 pub(crate) mod status;
 pub mod store;
+pub(crate) mod warnings;
+pub(crate) mod workers;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use dlog_share::{
-    AcknowledgeError, FetchStep, ReleasedSession, SessionError, SessionKey, ShareKey,
-    ShareSessions, StateError,
+    AcknowledgeError, FetchStep, ReleasedSession, SessionError, SessionKey, ShareSessions,
+    StateError,
 };
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -42,8 +49,11 @@ use uuid::Uuid;
 
 use self::letters::LetterWriters;
 use self::memory::{PartMemory, QueueMemory};
+use self::monitor::Monitoring;
+use self::other_leaders::OtherLeaders;
 use self::settings::QueueSettings;
 use self::status::QueueCounters;
+use self::workers::{Holdings, Workers};
 use crate::coordinator::CoordinatorState;
 use crate::partitions::Partition;
 pub(crate) use load::Loaded;
@@ -126,6 +136,8 @@ pub struct ShareGroups {
     /// Created for the first queue.
     memory: OnceLock<Arc<QueueMemory>>,
     letters: LetterWriters,
+    pub(crate) workers: Workers,
+    other_leaders: OtherLeaders,
     pub(crate) counters: QueueCounters,
 }
 
@@ -137,6 +149,8 @@ impl ShareGroups {
             groups: Mutex::default(),
             memory: OnceLock::new(),
             letters: LetterWriters::default(),
+            workers: Workers::default(),
+            other_leaders: OtherLeaders::default(),
             counters: QueueCounters::default(),
         }
     }
@@ -226,6 +240,7 @@ impl ShareGroups {
         for part in self.parts(Some(&ended.key.group)) {
             part.release(state, &ended.key.member, is_lost);
         }
+        self.workers.end_session(&ended.key);
         drop(sessions);
         if ended.group_is_empty {
             self.retire_unused(&ended.key.group);
@@ -239,7 +254,18 @@ impl ShareGroups {
         }
     }
 
-    /// The share-partition, if a member fetches from it.
+    /// Whether a member has acquired records of this node that it has not acknowledged.
+    fn holds_records(&self, key: &SessionKey) -> bool {
+        Holdings::of(&key.member, self.parts(Some(&key.group)).iter()).held > 0
+    }
+
+    /// Whether closing this connection would release records.
+    pub(crate) fn connection_holds_records(&self, connection: u64) -> bool {
+        let key = self.sessions.lock().of_connection(connection).cloned();
+        key.is_some_and(|key| self.holds_records(&key))
+    }
+
+    /// The share-partition, if it is loaded.
     pub fn find(&self, group: &str, of: TopicPartition) -> Option<Arc<SharePart>> {
         self.groups.lock().get(group)?.get(&of).cloned()
     }
@@ -261,23 +287,37 @@ impl ShareGroups {
         if let Some(old) = self.find(group, of).filter(|it| it.has_outlived_members()) {
             Box::pin(old.retire_if_replaced(state)).await;
         }
-        let part = {
-            let mut groups = self.groups.lock();
-            let parts = groups.entry(group.clone()).or_default();
-            if let Some(old) = parts.get(&of).filter(|part| !part.is_current()) {
-                old.retire();
-                parts.remove(&of);
-            }
-            let new = || {
-                let key = ShareKey {
-                    group: group.clone(),
-                    topic_id: of.0,
-                    partition: of.1,
-                };
-                SharePart::new(key, partition)
-            };
-            parts.entry(of).or_insert_with(new).clone()
-        };
+        let part = current_or_new(&mut self.groups.lock(), group, partition, None);
+        self.load_or_retire(state, part).await
+    }
+
+    /// The share-partition for [`monitor`]; `None` while members use it.
+    fn monitored_part(
+        &self,
+        group: &Arc<str>,
+        partition: &Arc<Partition>,
+        monitoring: Monitoring,
+    ) -> Option<Arc<SharePart>> {
+        let (sessions, mut groups) = (self.sessions.lock(), self.groups.lock());
+        let of = (partition.topic_id, partition.index);
+        if let Some(loaded) = groups.get(group).and_then(|parts| parts.get(&of))
+            && !loaded.renew_monitoring(monitoring, sessions.has_members(group))
+        {
+            return None;
+        }
+        Some(current_or_new(
+            &mut groups,
+            group,
+            partition,
+            Some(monitoring),
+        ))
+    }
+
+    async fn load_or_retire(
+        &self,
+        state: &Arc<CoordinatorState>,
+        part: Arc<SharePart>,
+    ) -> Result<Arc<SharePart>, ShareRefusal> {
         match part.load(state).await {
             Ok(()) => Ok(part),
             Err(refusal) => {
@@ -285,6 +325,19 @@ impl ShareGroups {
                 Err(refusal)
             }
         }
+    }
+
+    /// Frees the share-partitions that are no longer monitored, and the state of members that have left.
+    fn remove_unused(&self, now_ms: i64) {
+        self.groups.lock().retain(|_, parts| {
+            parts.retain(|_, part| !part.retire_after_monitoring(now_ms));
+            !parts.is_empty()
+        });
+        self.other_leaders.remove_outdated();
+        self.counters.remove_old_events(now_ms);
+        let sessions = self.sessions.lock();
+        self.workers
+            .remove_unused(now_ms, |key| sessions.contains(key));
     }
 
     /// Retires this [`SharePart`]. The next fetch creates another one for the share-partition.
@@ -356,4 +409,24 @@ impl ShareGroups {
         }
         groups.retain(|_, parts| !parts.is_empty());
     }
+}
+
+/// Returns the share-partition. A missing or outdated one is replaced by one whose state has not been read yet.
+fn current_or_new(
+    groups: &mut HashMap<Arc<str>, Parts>,
+    group: &Arc<str>,
+    partition: &Arc<Partition>,
+    monitoring: Option<Monitoring>,
+) -> Arc<SharePart> {
+    let of = (partition.topic_id, partition.index);
+    let parts = groups.entry(group.clone()).or_default();
+    let is_for_member = monitoring.is_none();
+    if let Some(old) = parts.get(&of)
+        && (!old.is_current() || !old.can_continue(is_for_member))
+    {
+        old.retire();
+        parts.remove(&of);
+    }
+    let new = || SharePart::new(setup::key(group, of), partition, monitoring);
+    parts.entry(of).or_insert_with(new).clone()
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dlog_coordination::Time;
 use dlog_metadata::configs::group::ShareStart;
+use dlog_protocol::newer::share_acknowledge::RejectReason;
 use dlog_share::{
     AcknowledgementBatch, Delivered, PartitionState, Rules, ShareKey, SharePartition, StateError,
     StateWrite,
@@ -17,10 +18,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, oneshot};
 
 use super::decode::Chunk;
+use super::letters::RejectReasons;
 use super::memory::PartMemory;
+use super::monitor::Monitoring;
 use super::read::FailedRead;
 use super::settings::QueueSettings;
 use super::store::Change;
+use super::workers::{Holdings, WorkerRules};
 use super::{ShareRefusal, TopicPartition, persister};
 use crate::coordinator::CoordinatorState;
 use crate::partitions::{Partition, WaitList};
@@ -38,6 +42,7 @@ pub struct SharePart {
     /// Wakes the timer for an earlier deadline.
     sooner: Arc<Notify>,
     pub(super) failed_read: FailedRead,
+    pub(super) reject_reasons: Mutex<RejectReasons>,
     inner: Mutex<Inner>,
 }
 
@@ -55,6 +60,14 @@ struct Inner {
     letter_error: Option<String>,
     /// Whether it has outlived the last member of its group. An operator can reset the group from then on.
     has_outlived_members: bool,
+    monitoring: Option<Monitoring>,
+}
+
+impl Inner {
+    /// Whether writes or dead letters are pending. A successor would read a state without them.
+    fn has_work(&self) -> bool {
+        matches!(&self.life, Life::Active(active) if active.core.has_work())
+    }
 }
 
 enum Life {
@@ -101,7 +114,11 @@ pub(crate) type Acknowledging = oneshot::Receiver<Result<(), ShareRefusal>>;
 
 impl SharePart {
     /// A share-partition whose state has not been read yet.
-    pub(super) fn new(key: ShareKey, partition: &Arc<Partition>) -> Arc<Self> {
+    pub(super) fn new(
+        key: ShareKey,
+        partition: &Arc<Partition>,
+        monitoring: Option<Monitoring>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             key,
             partition: partition.clone(),
@@ -111,6 +128,7 @@ impl SharePart {
             loading: Arc::default(),
             sooner: Arc::default(),
             failed_read: FailedRead::none(),
+            reject_reasons: Mutex::default(),
             inner: Mutex::new(Inner {
                 life: Life::New,
                 writes: VecDeque::new(),
@@ -118,7 +136,8 @@ impl SharePart {
                 timer_at_ms: None,
                 has_letter_writer: false,
                 letter_error: None,
-                has_outlived_members: false,
+                has_outlived_members: monitoring.is_some(),
+                monitoring,
             }),
         })
     }
@@ -163,6 +182,7 @@ impl SharePart {
                 _ => self.choose_start(state, &stored).await?,
             };
             let settings = state.queue_settings(&self.key.group);
+            self.log_warnings(state, &settings);
             let rules = (settings.reading(), &settings.rules(&self.partition.topic));
             let core = SharePartition::load(start, &stored.batches, rules, state.time()).map_err(|error| {
                 tracing::error!(event = "share_state_failed", share_partition = %self.key, %error, "the stored state is damaged");
@@ -254,7 +274,7 @@ impl SharePart {
         }
         let core = &mut active.core;
         let result = f(core, &now);
-        state.share.counters.note_deleted(core.take_deleted());
+        self.record_events(state, core.take_events(), time.monotonic_ms);
         let writes = Vec::from_iter(std::iter::from_fn(|| core.next_write(time)));
         let (due_ms, has_letters) = (core.next_deadline_ms(time), core.has_letters());
         for write in writes {
@@ -273,11 +293,25 @@ impl SharePart {
             return;
         }
         let settings = state.queue_settings(&self.key.group);
+        self.log_warnings(state, &settings);
         let rules = settings.rules(&self.partition.topic);
         active.core.configure(settings.reading(), &rules, time);
         active.memory = state.share.memory_for(state, &settings);
         active.settings = settings;
         self.waiters.wake();
+    }
+
+    /// Adds the state of a member in this share-partition.
+    pub(super) fn add_holdings(&self, member: &str, holdings: &mut Holdings) {
+        if let Life::Active(active) = &mut self.inner.lock().life {
+            let rules = active.settings.rules(&self.partition.topic);
+            holdings.held += active.core.held_by(member);
+            holdings.is_attempt_waiting |= active.core.next_isolated(&rules).is_some();
+            holdings.rules = Some(WorkerRules {
+                lock_ms: rules.limits.lock_ms,
+                is_adaptive: active.settings.values.dlog_share_fetch_adaptive_enable,
+            });
+        }
     }
 
     /// Applies the acknowledgements of a member. The result is known when they are stored.
@@ -289,10 +323,16 @@ impl SharePart {
         state: &Arc<CoordinatorState>,
         member: &str,
         batches: &[AcknowledgementBatch],
+        reasons: &[RejectReason],
     ) -> Result<Option<Acknowledging>, ShareRefusal> {
         let mut inner = self.inner.lock();
         let write = self.step_locked(state, &mut inner, |core, now| {
-            core.acknowledge(member, batches, &now.rules, now.time)
+            let result = core.acknowledge(member, batches, &now.rules, now.time);
+            if result.is_ok() && now.rules.has_dead_letters && !reasons.is_empty() {
+                let mut known = self.reject_reasons.lock();
+                known.insert(core.start_offset(), batches, reasons);
+            }
+            result
         });
         let write = write.ok_or(ResponseError::NotLeaderOrFollower)??;
         Ok(write.map(|write| {
@@ -417,11 +457,10 @@ impl SharePart {
         }
     }
 
-    /// Retires the share-partition unless writes or dead letters are pending: its successor would read a state without them.
-    /// Returns whether it is retired.
+    /// Retires the share-partition unless it is monitored or has pending work. Returns whether it is retired.
     pub(super) fn retire_when_idle(&self) -> bool {
         let mut inner = self.inner.lock();
-        if matches!(&inner.life, Life::Active(active) if active.core.has_work()) {
+        if inner.has_work() || inner.monitoring.is_some() {
             inner.has_outlived_members = true;
             return false;
         }
@@ -429,6 +468,40 @@ impl SharePart {
         drop(inner);
         self.waiters.wake();
         true
+    }
+
+    /// Continues or begins the monitoring. Returns `false` if members may be using the share-partition.
+    pub(super) fn renew_monitoring(&self, mut next: Monitoring, has_members: bool) -> bool {
+        let mut inner = self.inner.lock();
+        match inner.monitoring {
+            None if has_members => return false,
+            Some(last) if inner.has_work() => next.stored = last.stored,
+            Some(last) if last.stored != next.stored => inner.life = Life::Retired,
+            _ => {}
+        }
+        inner.monitoring = Some(next);
+        true
+    }
+
+    /// Retires the share-partition if its monitoring has ended. Returns whether it has done that.
+    pub(super) fn retire_after_monitoring(&self, now_ms: i64) -> bool {
+        let mut inner = self.inner.lock();
+        let has_ended = inner.monitoring.is_some_and(|it| it.until_ms <= now_ms);
+        let retires = has_ended && !inner.has_work();
+        if retires {
+            inner.life = Life::Retired;
+        }
+        retires
+    }
+
+    /// Whether the share-partition can serve a caller. A member ends the monitoring, and gets the stored state if possible, because
+    /// an operator may have reset the group.
+    pub(super) fn can_continue(&self, is_for_member: bool) -> bool {
+        let mut inner = self.inner.lock();
+        if is_for_member && inner.monitoring.take().is_some() && !inner.has_work() {
+            inner.life = Life::Retired;
+        }
+        !matches!(inner.life, Life::Retired)
     }
 
     /// Returns whether the group has been without members since the last call.

@@ -60,11 +60,13 @@ impl Picked {
 }
 
 impl SharePart {
-    /// Acquires ready records; `None` if there are none in memory.
+    /// Acquires ready records; `None` if there are none in memory. `is_isolated` selects either the next record that needs an
+    /// isolated attempt, or all others.
     pub(super) fn pick(
         self: &Arc<Self>,
         state: &Arc<CoordinatorState>,
         take: &RecordRequest,
+        is_isolated: bool,
     ) -> Result<Option<AcquiredRecords>, ShareRefusal> {
         let mut picked = Picked {
             records: Vec::new(),
@@ -72,7 +74,12 @@ impl SharePart {
         };
         let acquired = self.step(state, |core, now| {
             let (memory, wanted) = (now.memory?, (&take.member, take.max_records));
-            let offer = |offset| picked.offer(memory, offset);
+            let isolated = core.next_isolated(&now.rules);
+            let offer = |offset| match (is_isolated, isolated == Some(offset)) {
+                (true, false) => Offer::Stop,
+                (false, true) => Offer::SkipTo(offset + 1),
+                _ => picked.offer(memory, offset),
+            };
             Some(core.pick(wanted, &now.rules, now.time.monotonic_ms, offer))
         });
         let Some(acquired) = acquired.flatten().filter(|it| !it.is_empty()) else {

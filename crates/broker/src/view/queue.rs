@@ -3,7 +3,7 @@
 //! *Rights:* a key needs READ on its topic. The settings need DESCRIBE_CONFIGS on the group. The name of the topic for dead
 //! letters, and the errors of writing to it, need DESCRIBE on that topic.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
@@ -16,6 +16,7 @@ use super::group::MAX_PARTITIONS;
 use super::why::LEADER_TIMEOUT;
 use crate::access::Rights;
 use crate::observe::lag::ask_leaders;
+use crate::share::warnings::{self, Warning};
 use crate::state::BrokerState;
 
 /// The settings of a queue, in the order in which they are shown.
@@ -50,6 +51,9 @@ pub(super) fn windows(state: &BrokerState, group: &str) -> Vec<ReportedWindow> {
             .map(|record| held(record, it.blocker_key.as_deref())),
         letter_error: it.letter_error,
         unreadable_offset: it.unreadable_offset,
+        expired_locks: it.recent_events.expired_locks,
+        redeliveries: it.recent_events.redeliveries,
+        deleted: it.recent_events.deleted,
     });
     windows.collect()
 }
@@ -129,6 +133,28 @@ pub(super) async fn complete(
             records: records_of(state, &target.topic).await,
         });
     }
+}
+
+/// The warnings about the settings of a group, as sentences. They reveal the settings, so they need the same rights.
+pub(super) fn warnings(
+    state: &BrokerState,
+    rights: &Rights<'_>,
+    group: &str,
+    facts: &Facts,
+) -> Vec<String> {
+    if !rights.sees(Operation::DescribeConfigs, Resource::group(group)) {
+        return Vec::new();
+    }
+    let topics = BTreeSet::from_iter(facts.partitions.iter().map(|it| &*it.topic));
+    let warnings = warnings::find(state, &state.queue_settings(group), topics);
+    let is_visible = |it: &&Warning| match it {
+        Warning::DelayExceedsRetention { topic, .. } => {
+            rights.sees(Operation::DescribeConfigs, Resource::topic(topic))
+        }
+        _ => sees_topic(rights, it.topic()),
+    };
+    let visible = warnings.iter().filter(is_visible);
+    visible.map(|it| format!("Warning: {it}.")).collect()
 }
 
 fn sees_topic(rights: &Rights<'_>, topic: &str) -> bool {

@@ -86,6 +86,8 @@ pub(crate) async fn explain(
     let mut found = why(&facts);
     if let Some(summary) = &mut found.queue {
         queue::complete(state, rights, id, summary).await;
+        let warnings = queue::warnings(state, rights, id, &facts);
+        found.facts.extend(warnings);
     }
     Ok(found)
 }

@@ -1,9 +1,12 @@
 //! Queues over the wire: share groups with dead letters, backoff, order per key and delays.
 #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
+mod leaders;
 mod letters;
+mod monitoring;
 mod order;
 mod settings;
+mod workers;
 
 use bytes::Bytes;
 use dlog_storage::record::{Batch, BatchBuilder, Compression, Header, Record};
@@ -11,7 +14,7 @@ use uuid::Uuid;
 
 use crate::common::{self, Client, Server, now_ms};
 use crate::copies::TOPIC;
-use crate::share_groups::{GROUP, Member, initialize, ranges};
+use crate::share_groups::{FULL_FETCHES, GROUP, Member, initialize, ranges};
 
 /// Kafka's number for groups among the resources with settings.
 const GROUP_RESOURCE: i8 = 32;
@@ -36,6 +39,10 @@ impl Queue {
     }
 
     async fn on(server: Server, settings: &[(&str, &str)]) -> Self {
+        Self::with_only(server, &[settings, &[FULL_FETCHES]].concat()).await
+    }
+
+    async fn with_only(server: Server, settings: &[(&str, &str)]) -> Self {
         let mut client = server.client().await;
         let topic = client.topic("jobs").await;
         assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);

@@ -47,18 +47,6 @@ async fn a_fetch_gets_only_its_share_of_the_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fetches_of_a_new_member_begin_small_and_double() {
-    let mut queue = Queue::start(&[ORDER]).await;
-    let keys = String::from_iter(('\u{100}'..).take(200));
-    queue.produce(&keys).await;
-    let (mut a, mut b) = (queue.member("a").await, queue.member("b").await);
-    for count in [16, 32, 64] {
-        assert_eq!(next(&mut a).await.len(), count);
-    }
-    assert_eq!(next(&mut b).await.len(), 16);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_held_record_stops_no_later_ones_and_a_hot_key_fills_the_window() {
     let mut queue = Queue::start(&[("share.partition.max.record.locks", "100")]).await;
     let mut member = queue.member("a").await;

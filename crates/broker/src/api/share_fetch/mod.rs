@@ -1,7 +1,8 @@
 //! ShareFetch (key 78): processes acknowledgements, then acquires records for the member and returns them.
 //!
 //! A fetch that finds nothing waits. An append to one of its partitions wakes it, and so does a record that
-//! another member releases; nothing polls. Records are sent as ranges of files without being read.
+//! another member releases; nothing polls. It ends early if the member has something better to do: acknowledge records, or
+//! fetch from another leader. Records are sent as ranges of files without being read.
 
 mod encode;
 
@@ -20,8 +21,10 @@ use crate::context::Context;
 use crate::metrics::Waits;
 use crate::net::reply::{Outcome, Reply};
 use crate::partitions::{HostedTopic, Partition, TopicRef, Waiting};
+use crate::share::workers::{Allowance, Holdings, Worker};
 use crate::share::{
     AcquireResult, Loaded, RecordRequest, SharePart, ShareRefusal, TopicPartition, limits,
+    other_leaders,
 };
 use dlog_protocol::newer::share::{ShareFetchRequest, share_fetch_request};
 use dlog_protocol::{ProtocolError, RawRequest};
@@ -32,6 +35,13 @@ const RENEWALS: i16 = 2;
 
 /// No fetch waits longer than this, whatever it asks for.
 const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// The wait of an empty fetch while another leader has records for its member. It bounds the request rate of a member that cannot
+/// get those records.
+const WAIT_BEFORE_NEXT_LEADER: Duration = Duration::from_millis(1);
+
+/// Client software that fetches from one leader at a time in either acquire mode: librdkafka and its bindings.
+const SEQUENTIAL_CLIENTS: [&str; 3] = ["librdkafka", "confluent-kafka-", "rust-rdkafka"];
 
 /// A partition to fetch from.
 struct Target {
@@ -77,7 +87,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     };
     let is_renewal = raw.version >= RENEWALS && request.is_renewal;
     let topics = std::mem::take(&mut request.topics);
-    let acknowledged = acknowledge(ctx, &rights, &key, topics, is_renewal).await;
+    let acknowledged = acknowledge(ctx, &rights, &key, topics, &[], is_renewal).await;
     drop(rights);
     let mut waits = Waits::default();
     let (found, must_send) = match step {
@@ -86,6 +96,10 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
             (Vec::new(), HashMap::new())
         }
         FetchStep::Fetch(_) if is_renewal => (Vec::new(), HashMap::new()),
+        FetchStep::Fetch(partitions) if should_move_on(ctx, &key, &request, &partitions) => {
+            tokio::time::sleep(WAIT_BEFORE_NEXT_LEADER.min(wait_of(&request))).await;
+            (Vec::new(), partitions.into_iter().collect())
+        }
         FetchStep::Fetch(partitions) => {
             // After a pause of this process another node may lead, and know of further acknowledgements. The acknowledged records
             // would be delivered again.
@@ -205,11 +219,13 @@ async fn fetch(
         });
         return wrong.collect();
     }
-    let deadline = Instant::now() + wait_of(request);
+    let mut deadline = Instant::now() + wait_of(request);
     let waiting = Waiting::default();
+    let worker = ctx.state.share.workers.get_or_create(key);
     loop {
         let is_late = Instant::now() >= deadline;
-        let (found, again) = look(ctx, key, request, targets, &waiting, is_late).await;
+        waiting.join_list(worker.waiters());
+        let (found, again) = look(ctx, (key, &worker), request, targets, &waiting, is_late).await;
         if again {
             tokio::task::yield_now().await;
             continue;
@@ -224,12 +240,52 @@ async fn fetch(
         }
         // Look once more in both cases, whether woken or timed out.
         let began = Instant::now();
-        drop(tokio::time::timeout_at(deadline, waiting.changed()).await);
+        if let Some(wait) = worker.max_wait(ctx.state.monotonic_ms()) {
+            deadline = deadline.min(began + wait);
+        }
+        let mut wake_at = deadline;
+        if fetches_from_one_of_several_leaders(ctx, request) {
+            if other_leaders::have_records(&ctx.state, &key.group, &waiting) {
+                deadline = deadline.min(began + WAIT_BEFORE_NEXT_LEADER);
+            }
+            wake_at = deadline.min(began + other_leaders::RESPONSE_LIFETIME);
+        }
+        drop(tokio::time::timeout_at(wake_at, waiting.changed()).await);
         waits.clients += began.elapsed();
         if !may_still_read(ctx, key, targets) {
             // The member's next request reports the error, and records the denial.
             return Vec::new();
         }
+    }
+}
+
+/// Whether the member may fetch from no other leader until this fetch ends. Java and franz-go do that with a record limit.
+fn fetches_from_one_of_several_leaders(ctx: &Context, request: &ShareFetchRequest) -> bool {
+    let is_sequential = mode_of(request) == AcquireMode::RecordLimit
+        || ctx.connection.uses_software(&SEQUENTIAL_CLIENTS);
+    is_sequential && ctx.state.image().brokers().nth(1).is_some()
+}
+
+/// Whether only other leaders have records for such a member. An empty response needs no round trip to the controller.
+fn should_move_on(
+    ctx: &Context,
+    key: &SessionKey,
+    request: &ShareFetchRequest,
+    partitions: &[(TopicPartition, bool)],
+) -> bool {
+    // A partition that is new or has had an error needs the full checks.
+    let are_known = partitions.iter().all(|(_, must_send)| !must_send);
+    let partitions = partitions.iter().map(|(of, _)| *of);
+    are_known
+        && fetches_from_one_of_several_leaders(ctx, request)
+        && other_leaders::are_the_only_source(&ctx.state, &key.group, partitions)
+}
+
+fn mode_of(request: &ShareFetchRequest) -> AcquireMode {
+    if request.acquire_mode == 1 {
+        AcquireMode::RecordLimit
+    } else {
+        AcquireMode::BatchOptimized
     }
 }
 
@@ -245,7 +301,7 @@ fn may_still_read(ctx: &Context, key: &SessionKey, targets: &[Target]) -> bool {
 /// Looks at all partitions once. Also returns whether to look again at once.
 async fn look(
     ctx: &Context,
-    key: &SessionKey,
+    (key, worker): (&SessionKey, &Arc<Worker>),
     request: &ShareFetchRequest,
     targets: &[Target],
     waiting: &Waiting,
@@ -266,7 +322,7 @@ async fn look(
         }
     }
     let is_urgent = is_late || !found.is_empty();
-    let (state, member) = (ctx.state.clone(), key.member.clone());
+    let (state, member, worker) = (ctx.state.clone(), key.member.clone(), worker.clone());
     let asked = RequestLimits::new(ctx, key, request);
     let (mut loaded, mut unread) = (Loaded::default(), Vec::new());
     // A client above its quota gets no records.
@@ -275,7 +331,7 @@ async fn look(
         unread.extend(filled.err().map(|refusal| Found::refused(*of, refusal)));
     }
     let is_far = parts.iter().any(|(_, part)| part.is_far_behind(&state));
-    let work = move || asked.take_from(&state, &member, &parts, is_urgent);
+    let work = move || asked.take_from(&state, (&member, &worker), &parts, is_urgent);
     let (taken, again) = if is_far {
         ctx.blocking(move |_| work()).await
     } else {
@@ -324,11 +380,7 @@ impl RequestLimits {
         let most = ctx.fetch_allowance().unwrap_or(0);
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
         Self {
-            mode: if request.acquire_mode == 1 {
-                AcquireMode::RecordLimit
-            } else {
-                AcquireMode::BatchOptimized
-            },
+            mode: mode_of(request),
             max_records: i64::from(request.max_records),
             batch_size: i64::from(request.batch_size),
             max_bytes,
@@ -344,11 +396,11 @@ impl RequestLimits {
     fn take_from(
         &self,
         state: &Arc<crate::state::BrokerState>,
-        member: &Arc<str>,
+        (member, worker): (&Arc<str>, &Arc<Worker>),
         parts: &[(TopicPartition, Arc<SharePart>)],
         is_urgent: bool,
     ) -> (Vec<Found>, bool) {
-        let mut take = RecordRequest {
+        let take = RecordRequest {
             member: member.clone(),
             mode: self.mode,
             max_records: self.max_records,
@@ -366,35 +418,51 @@ impl RequestLimits {
                 return (Vec::new(), false);
             }
         }
-        let mut found = Vec::with_capacity(parts.len());
-        let mut again = false;
-        for (of, part) in parts {
-            if take.max_records <= 0 || take.max_bytes == 0 {
-                break;
-            }
-            match part.take(state, &take) {
-                Ok(AcquireResult::Records(taken)) => {
-                    let count = taken
-                        .acquired
-                        .iter()
-                        .map(|range| range.last - range.first + 1);
-                    take.max_records -= count.sum::<i64>();
-                    let bytes = taken.records.len();
-                    take.max_bytes = take.max_bytes.saturating_sub(bytes);
-                    found.push(Found {
-                        of: *of,
-                        error: None,
-                        acquired: taken.acquired,
-                        records: taken.records,
-                    });
-                }
-                Ok(AcquireResult::Nothing) => {}
-                Ok(AcquireResult::Again) => again = true,
-                Err(refusal) => found.push(Found::refused(*of, refusal)),
-            }
-        }
-        (found, again)
+        let holdings = Holdings::of(member, parts.iter().map(|(_, part)| part));
+        worker.acquire(state, holdings, self.mode, |allowance| {
+            let (found, again) = take_in_turn(state, take, allowance, parts);
+            let records = found.iter().map(|it| count(&it.acquired)).sum();
+            ((found, again), records)
+        })
     }
+}
+
+/// Acquires records from one partition after the other. Also returns whether to look again at once.
+fn take_in_turn(
+    state: &Arc<crate::state::BrokerState>,
+    mut take: RecordRequest,
+    mut allowance: Allowance,
+    parts: &[(TopicPartition, Arc<SharePart>)],
+) -> (Vec<Found>, bool) {
+    let mut found = Vec::with_capacity(parts.len());
+    let mut again = false;
+    for (of, part) in parts {
+        if take.max_records.min(allowance.limit.preferred) <= 0 || take.max_bytes == 0 {
+            break;
+        }
+        match part.take_within(state, &take, allowance) {
+            Ok(AcquireResult::Records(taken)) => {
+                let records = count(&taken.acquired);
+                take.max_records -= records;
+                allowance.limit = allowance.limit.minus(records);
+                take.max_bytes = take.max_bytes.saturating_sub(taken.records.len());
+                found.push(Found {
+                    of: *of,
+                    error: None,
+                    acquired: taken.acquired,
+                    records: taken.records,
+                });
+            }
+            Ok(AcquireResult::Nothing) => {}
+            Ok(AcquireResult::Again) => again = true,
+            Err(refusal) => found.push(Found::refused(*of, refusal)),
+        }
+    }
+    (found, again)
+}
+
+fn count(ranges: &[Acquired]) -> i64 {
+    ranges.iter().map(|it| it.last - it.first + 1).sum()
 }
 
 impl Found {

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use dlog_groups::{
-    Assignment, GroupError, LEAVE_EPOCH, Refused, Reply, ShareHeartbeat, ShareHeartbeatAnswer,
-};
+use dlog_groups::{Assignment, GroupError, Refused, Reply, ShareHeartbeat, ShareHeartbeatAnswer};
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::share_group_heartbeat_response::{
     Assignment as GivenAssignment, TopicPartitions,
@@ -19,6 +17,10 @@ use crate::share::setup;
 
 /// Longest id of a member, in characters.
 const MAX_MEMBER_CHARS: usize = 36;
+
+/// The heartbeat interval of a member while the state of its partitions cannot be initialized, in ms. That is common in a new
+/// cluster, where the first heartbeat creates the topic for the state.
+const INITIALIZATION_RETRY_MS: i32 = 500;
 
 /// Answers ShareGroupHeartbeat.
 pub async fn handle(
@@ -61,10 +63,7 @@ async fn heartbeat(
     }
     let shard = shard_of(&ctx.state, &request.group_id).await?;
     let heartbeat = ask(ctx, &shard, request_of(ctx, request)).await?;
-    if heartbeat.member_epoch == LEAVE_EPOCH {
-        let state = &ctx.state;
-        state.share.release_member(state, &request.group_id, id);
-    }
+    // Leaving releases no record: the member's last acknowledgements may arrive later. The end of its session releases the rest.
     if heartbeat.to_initialize.parts.is_empty() {
         return Ok(heartbeat);
     }
@@ -73,13 +72,29 @@ async fn heartbeat(
     // What was set up can be assigned: the member need not wait for its next heartbeat.
     let mut again = request_of(ctx, request);
     again.member_epoch = heartbeat.member_epoch;
-    match ask(ctx, &shard, again).await {
-        Ok(newer) => Ok(ShareHeartbeatAnswer {
-            assignment: newer.assignment.or(heartbeat.assignment),
-            ..newer
-        }),
+    let mut newest = match ask(ctx, &shard, again).await {
+        Ok(newer) if newer.to_initialize.parts.is_empty() => {
+            return Ok(with_earlier_assignment(newer, heartbeat));
+        }
+        Ok(newer) => {
+            // The group gives these partitions to no other heartbeat for a long time.
+            setup::initialize(&ctx.state, &shard, &group, &newer.to_initialize).await;
+            with_earlier_assignment(newer, heartbeat)
+        }
         // The first heartbeat was successful, and the next one gets the assignment.
-        Err(_) => Ok(heartbeat),
+        Err(_) => heartbeat,
+    };
+    newest.heartbeat_interval_ms = newest.heartbeat_interval_ms.min(INITIALIZATION_RETRY_MS);
+    Ok(newest)
+}
+
+fn with_earlier_assignment(
+    newer: ShareHeartbeatAnswer,
+    earlier: ShareHeartbeatAnswer,
+) -> ShareHeartbeatAnswer {
+    ShareHeartbeatAnswer {
+        assignment: newer.assignment.or(earlier.assignment),
+        ..newer
     }
 }
 

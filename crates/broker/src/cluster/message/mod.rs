@@ -6,6 +6,7 @@
 
 mod figures;
 pub mod mirror;
+mod queues;
 pub mod remote;
 mod report;
 pub(crate) mod vitals;
@@ -27,6 +28,7 @@ pub use dlog_view::answers::{
     Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
 };
 pub use figures::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
+pub(crate) use queues::{QueuePosition, WorkerReservation};
 pub(crate) use report::{CONFIRM_REPORTS, REPORT};
 
 /// The key of the API for operators. A mirror also uses it to ask the nodes of its source.
@@ -122,6 +124,12 @@ pub enum PeerRequest {
     Vitals(Box<vitals::Vitals>),
     /// Write the dead letters of these share-partitions: group, topic and partition.
     ResumeLetters(Vec<(String, Uuid, i32)>),
+    /// Keep these share-partitions loaded if they have unfinished records.
+    MonitorQueues(Vec<QueuePosition>),
+    /// Check whether members of this share group could fetch records from the asked node.
+    HasReadyRecords(std::sync::Arc<str>),
+    /// Stop or resume deliveries to a member of a share group.
+    ReserveWorker(WorkerReservation),
     /// Vote in the elections of these leaderless partitions.
     Votes(Vec<votes::PartitionEpoch>),
     /// Return sound batches from the start of the range, for the repair of a segment.
@@ -233,6 +241,10 @@ pub enum PeerAnswer {
     Mirror(mirror::MirrorAnswer),
     /// The answer to `Vitals`.
     Vitals(Box<vitals::Vitals>),
+    /// The response to `HasReadyRecords`.
+    HasReadyRecords(bool),
+    /// The response to `ReserveWorker`: whether the member holds no record of the asked node, and will get none.
+    WorkerIsFree(bool),
     /// The response to `Votes`.
     Votes(votes::NodeVotes),
     /// The response to `Batches`, in Base64. It is empty if the replica cannot supply the first batch.

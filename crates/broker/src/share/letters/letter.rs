@@ -31,12 +31,15 @@ pub(super) struct Failure<'a> {
     pub(super) offset: i64,
     pub(super) deliveries: u16,
     pub(super) cause: Cause,
+    /// The text that the member sent with its rejection.
+    pub(super) reason: Option<&'a str>,
 }
 
 /// A dead letter.
 #[derive(Clone, Debug)]
 pub(super) struct Letter {
     headers: Vec<Header>,
+    reason: Option<Header>,
     copy: Option<Record>,
 }
 
@@ -60,6 +63,7 @@ impl Letter {
         }
         Self {
             headers,
+            reason: failure.reason.map(|it| header("reason", it.to_owned())),
             copy: None,
         }
     }
@@ -79,9 +83,9 @@ impl Letter {
         self.copy.is_some()
     }
 
-    /// Removes the copy. Returns whether there was one.
-    pub(super) fn drop_copy(&mut self) -> bool {
-        self.copy.take().is_some()
+    /// Removes the copy, or else the reason. Returns whether there was either.
+    pub(super) fn shrink(&mut self) -> bool {
+        self.copy.take().is_some() || self.reason.take().is_some()
     }
 
     fn all_headers(&self) -> impl Iterator<Item = &Header> {
@@ -89,6 +93,7 @@ impl Letter {
             .iter()
             .flat_map(|it| &it.headers)
             .chain(&self.headers)
+            .chain(&self.reason)
     }
 
     /// An upper limit of its size in a batch.
@@ -163,6 +168,7 @@ mod tests {
             offset: 7,
             deliveries: 1,
             cause: Cause::Rejected,
+            reason: None,
         };
         let (mut letter, mut batch) =
             (Letter::new(failure, &path_of(&record)), BatchBuilder::new());

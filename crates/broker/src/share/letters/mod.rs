@@ -4,12 +4,14 @@
 //! fails is tried again until it is written, or until the group has no dead letter topic.*
 //!
 //! * `originals` reads the records, `letter` makes their letters, and `round` chooses those of one request.
+//! * `reasons` keeps the texts that members send with their rejections.
 //! * `destination` checks the topic, and sends the letters.
 //! * `resume` finds letters that wait for a leader without members.
 
 mod destination;
 mod letter;
 mod originals;
+mod reasons;
 mod resume;
 mod round;
 
@@ -26,6 +28,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use self::destination::{Destination, Refusal, Sender};
 pub(super) use self::originals::{Original, Originals};
+pub(super) use self::reasons::RejectReasons;
 pub(crate) use self::resume::resume_here;
 use self::round::Entry;
 use super::SharePart;
@@ -168,6 +171,8 @@ fn archive(state: &Arc<CoordinatorState>, part: &Arc<SharePart>, entries: &[Entr
             .iter()
             .for_each(|it| core.archive(it.first, it.last));
     });
+    let mut reasons = part.reject_reasons.lock();
+    entries.iter().for_each(|it| reasons.remove(it.first));
 }
 
 fn count_letters(state: &CoordinatorState, written: &[Entry], wants_copies: bool) {

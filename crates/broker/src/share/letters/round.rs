@@ -109,6 +109,12 @@ impl Round<'_> {
     /// The entry for the first offset of a range; `None` while its record is downloaded.
     fn entry(&mut self, range: Letters) -> Result<Option<Entry>, String> {
         let (first, partition) = (range.first, self.part.partition());
+        let reason = self
+            .part
+            .reject_reasons
+            .lock()
+            .get(first)
+            .map(str::to_owned);
         let failure = Failure {
             group: &self.part.key().group,
             topic: &partition.topic,
@@ -116,6 +122,7 @@ impl Round<'_> {
             offset: first,
             deliveries: range.deliveries,
             cause: range.cause,
+            reason: reason.as_deref().filter(|_| range.cause == Cause::Rejected),
         };
         // In a whole batch, gaps and markers also reach the delivery limit.
         let had_record = self.knows_records || range.cause != Cause::DeliveryLimit;
@@ -160,7 +167,7 @@ pub(super) fn after_refusal(entries: &mut [Entry], named: &[usize]) -> Option<us
         .enumerate();
     let at_fault = letters.filter(|(index, _)| count == 1 || named.contains(index));
     let dropped = at_fault
-        .map(|(_, letter)| letter.drop_copy())
+        .map(|(_, letter)| letter.shrink())
         .filter(|had| *had);
     if dropped.count() > 0 {
         return Some(count);

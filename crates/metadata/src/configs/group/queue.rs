@@ -25,6 +25,10 @@ settings! {
     /// delivered immediately if there is no such topic.
     dlog_share_delay_max_ms: i64 = ("dlog.share.delay.max.ms", Some("86400000"), Between(0, MAX_WAIT_MS), None);
 
+    /// Whether a share group member gets only as many records as it has shown that it can finish in time. With `false`, it
+    /// gets as many as it requests.
+    dlog_share_fetch_adaptive_enable: bool = ("dlog.share.fetch.adaptive.enable", Some("true"), Any, None);
+
     /// With `key`, a share group gets a record only after all earlier records with its key in the partition are
     /// finished.
     dlog_share_order: String = ("dlog.share.order", Some("none"), OneOf(&["none", "key"]), None);

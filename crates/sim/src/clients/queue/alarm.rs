@@ -18,6 +18,7 @@ pub async fn check_alarm(shared: Arc<Shared>) {
     shared.create_topic(NAME, 1, &[]).await;
     let settings = [
         ("share.auto.offset.reset", "earliest"),
+        ("dlog.share.fetch.adaptive.enable", "false"),
         ("dlog.share.retry.backoff.ms", "100"),
     ];
     configure(&shared, NAME, &settings).await;

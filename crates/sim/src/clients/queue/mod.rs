@@ -46,6 +46,7 @@ struct Settings {
     max_deliveries: u64,
     copies: bool,
     is_committed_only: bool,
+    is_adaptive: bool,
     /// Whether an operator changes the first four all the time. Order and times are not checked then.
     changes: bool,
 }
@@ -81,6 +82,7 @@ impl Queue {
             copies: random.chance(60),
             is_committed_only: random.chance(60),
             changes: !is_plain_topic && random.chance(30),
+            is_adaptive: random.chance(75),
         };
         Arc::new(Self {
             name,
@@ -136,6 +138,10 @@ impl Queue {
                 &settings.backoff_ms.to_string(),
             ),
             ("dlog.share.window.records", &settings.window.to_string()),
+            (
+                "dlog.share.fetch.adaptive.enable",
+                &settings.is_adaptive.to_string(),
+            ),
             ("errors.deadletterqueue.topic.name", &self.target),
             (
                 "errors.deadletterqueue.copy.record.enable",
