@@ -64,6 +64,8 @@ pub use producer::{
 pub use quotas::{QuotaTarget, QuotaValues};
 pub use ranges::RangeReader;
 pub use requests::MAX_ANSWER_BYTES;
+#[doc(hidden)]
+pub use share_consumer::RecordLock;
 pub use share_consumer::{
     Acknowledgement, Deliveries, Delivery, ShareConsumer, ShareConsumerConfig,
 };

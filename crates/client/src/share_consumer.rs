@@ -1,12 +1,14 @@
 //! A member of a share group (KIP-932): it fetches records under a lock, and acknowledges each of them.
 //!
 //! * `heartbeat`: the membership. `session`: the requests to one leader. `delivery`: the records and offsets in an answer.
+//! * `record_lock`: acknowledgements of single records.
 //!
 //! Invariants: each leader has at most one open fetch. The open fetches together ask for at most as many records as the caller
 //! wanted, because each acquired record uses a delivery attempt.
 
 mod delivery;
 mod heartbeat;
+mod record_lock;
 mod session;
 
 use std::collections::BTreeMap;
@@ -25,6 +27,8 @@ use crate::connection::text;
 use crate::error::{ClientError, Result};
 pub use delivery::{Acknowledgement, Deliveries, Delivery};
 use heartbeat::Membership;
+use record_lock::AcknowledgementQueue;
+pub use record_lock::RecordLock;
 use session::Session;
 
 /// A topic's id, and a partition of it.
@@ -72,6 +76,7 @@ struct Member {
 /// A broker from which the member has fetched.
 struct Leader {
     session: Arc<Mutex<Session>>,
+    acknowledgements: Arc<AcknowledgementQueue>,
     /// Number of records that its open fetch asks for; 0 without an open fetch.
     asked: usize,
 }
@@ -165,6 +170,16 @@ impl ShareConsumer {
         }
     }
 
+    /// Splits the result of a poll into records that are acknowledged independently, while further polls run. Offsets without a
+    /// readable record are acknowledged in the background. Take the errors first.
+    #[doc(hidden)]
+    pub fn split(&self, deliveries: Deliveries) -> Vec<(Delivery, RecordLock)> {
+        match self.leaders.get(&deliveries.leader) {
+            Some(leader) => deliveries.split(&leader.acknowledgements),
+            None => Vec::new(),
+        }
+    }
+
     /// Ends the sessions, which releases all unacknowledged records, and leaves the group. It ignores errors, because the brokers
     /// do the same after their timeouts.
     pub async fn close(self) {
@@ -223,8 +238,10 @@ impl ShareConsumer {
             self.last_asked.clone_from(&address);
             let leader = self.leaders.entry(address).or_insert_with_key(|address| {
                 let session = Session::new(self.member.clone(), address.clone());
+                let session = Arc::new(Mutex::new(session));
                 Leader {
-                    session: Arc::new(Mutex::new(session)),
+                    acknowledgements: AcknowledgementQueue::new(session.clone(), address.clone()),
+                    session,
                     asked: 0,
                 }
             });

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_sort::ColdSort;
@@ -20,6 +21,7 @@ use kafka_protocol::messages::share_acknowledge_request::{
 use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData};
 use uuid::Uuid;
 
+use super::record_lock::{AcknowledgementQueue, LockedRange, RecordLock};
 use super::{NamedPartitions, PartitionId};
 use crate::error::ClientError;
 
@@ -59,6 +61,9 @@ pub struct Deliveries {
     pub(super) errors: Vec<ClientError>,
     /// The address of the leader.
     pub(super) leader: String,
+    /// The number of the session that has acquired the records.
+    pub(super) session_number: u64,
+    lock_duration: Duration,
     /// All acquired offsets. Those of a partition are in ascending order.
     spans: Vec<Span>,
 }
@@ -93,6 +98,8 @@ impl Deliveries {
 
     /// Adds an answer. Partitions that were not requested are ignored.
     pub(super) fn read(&mut self, answer: ShareFetchResponse, asked: &NamedPartitions) {
+        let lock_ms = u64::try_from(answer.acquisition_lock_timeout_ms).unwrap_or(0);
+        self.lock_duration = Duration::from_millis(lock_ms);
         for topic in answer.responses {
             for slot in topic.partitions {
                 let of = (topic.topic_id, slot.partition_index);
@@ -162,6 +169,25 @@ impl Deliveries {
             offsets,
             content,
         });
+    }
+
+    /// See [`ShareConsumer::split`](super::ShareConsumer::split).
+    pub(super) fn split(self, queue: &Arc<AcknowledgementQueue>) -> Vec<(Delivery, RecordLock)> {
+        let mut locks = Vec::with_capacity(self.records.len());
+        for span in self.spans {
+            let range = LockedRange {
+                session_number: self.session_number,
+                partition: span.of,
+                offsets: span.offsets.into_inner(),
+            };
+            match span.content {
+                Content::Record(_) => locks.push(RecordLock::new(queue, range, self.lock_duration)),
+                // After a failure the group delivers these offsets again.
+                Content::Gap => drop(queue.submit(range, GAP, None)),
+                Content::Damaged => drop(queue.submit(range, Acknowledgement::Release as i8, None)),
+            }
+        }
+        self.records.into_iter().zip(locks).collect()
     }
 
     /// The acknowledgements of all acquired offsets. Neighbours of one type share a batch.

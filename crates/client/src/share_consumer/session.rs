@@ -8,15 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_protocol::client::decode_response;
+use dlog_protocol::newer::share;
+use dlog_protocol::newer::share_acknowledge::{
+    self, ErrorFields, RENEW_VERSION, RejectReason, encode_request,
+};
 use dlog_protocol::newer::share_fetch::{RECORD_LIMIT_VERSION, with_record_limit};
 use kafka_protocol::messages::share_acknowledge_request::AcknowledgeTopic;
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
 use uuid::Uuid;
 
-use super::{Deliveries, Member, NamedPartitions};
+use super::{Deliveries, Member, NamedPartitions, PartitionId};
 use crate::cluster::RETRY_DELAY;
-use crate::connection::Connection;
+use crate::connection::{Connection, text};
 use crate::error::{ClientError, Result};
 use crate::groups::id;
 
@@ -31,6 +35,8 @@ pub(super) struct Session {
     address: String,
     /// The connection and the epoch of the next request, while the session exists.
     open: Option<(Connection, i32)>,
+    /// Increases with each new session. The locks of earlier sessions are lost.
+    pub(super) number: u64,
     /// The partitions of the last fetch.
     partitions: NamedPartitions,
 }
@@ -41,6 +47,7 @@ impl Session {
             member,
             address,
             open: None,
+            number: 0,
             partitions: NamedPartitions::new(),
         }
     }
@@ -57,6 +64,7 @@ impl Session {
             Ok(answer) => deliveries.read(answer, &self.partitions),
             Err(error) => deliveries.errors.push(error),
         }
+        deliveries.session_number = self.number;
         if deliveries.records.is_empty() && !deliveries.errors.is_empty() {
             // Errors come without a wait, and the caller fetches again at once.
             tokio::time::sleep(RETRY_DELAY).await;
@@ -74,6 +82,7 @@ impl Session {
             Some(open) => open,
             None => {
                 self.partitions.clear();
+                self.number += 1;
                 (client.connect_to(&self.address).await?, FIRST_EPOCH)
             }
         };
@@ -131,10 +140,7 @@ impl Session {
 
     /// Sends acknowledgements. Returns the first error of a partition.
     pub(super) async fn acknowledge(&mut self, topics: Vec<AcknowledgeTopic>) -> Result<()> {
-        let (connection, epoch) = self.open.take().ok_or_else(|| ClientError::Disconnected {
-            address: self.address.clone(),
-            reason: "the share session has ended".to_owned(),
-        })?;
+        let (connection, epoch) = self.open.take().ok_or_else(|| ended(&self.address))?;
         let request = self.acknowledge_request(epoch).with_topics(topics);
         let answer = connection.call(&request, 1).await?;
         let what = || format!("acknowledge records at {}", self.address);
@@ -143,6 +149,38 @@ impl Session {
         let mut slots = answer.responses.iter().flat_map(|topic| &topic.partitions);
         slots
             .try_for_each(|it| ClientError::check(it.error_code, what, it.error_message.as_deref()))
+    }
+
+    /// Whether the leader can renew locks. Kafka can from version 4.2 on.
+    pub(super) fn can_renew(&self) -> bool {
+        let open = self.open.as_ref();
+        open.is_none_or(|it| it.0.serves::<ShareAcknowledgeRequest>(RENEW_VERSION))
+    }
+
+    /// Sends acknowledgements that may renew locks or have reasons. Returns the result of each partition.
+    pub(super) async fn acknowledge_with_reasons(
+        &mut self,
+        topics: Vec<share::Acknowledged>,
+        is_renewal: bool,
+        reasons: &[RejectReason],
+    ) -> Result<Vec<(PartitionId, ErrorFields)>> {
+        let version = if self.can_renew() { RENEW_VERSION } else { 1 };
+        let (connection, session_epoch) = self.open.take().ok_or_else(|| ended(&self.address))?;
+        let request = share::ShareAcknowledgeRequest {
+            group_id: Some(text(&self.member.config.group)),
+            member_id: Some(self.member.id.clone()),
+            session_epoch,
+            is_renewal,
+            topics,
+        };
+        let prepared = encode_request(connection.client_id(), version, &request, reasons)
+            .map_err(|error| ClientError::Usage(error.to_string()))?;
+        let read = |frame| share_acknowledge::decode_response(frame, version);
+        let response = connection.read_prepared(&prepared, read).await?;
+        let what = || format!("acknowledge records at {}", self.address);
+        ClientError::check(response.error.0, what, response.error.1.as_deref())?;
+        self.open = Some((connection, next_epoch(session_epoch)));
+        Ok(response.partitions)
     }
 
     pub(super) async fn close(&mut self) {
@@ -157,6 +195,14 @@ impl Session {
             .with_group_id(Some(id(&self.member.config.group)))
             .with_member_id(Some(self.member.id.clone()))
             .with_share_session_epoch(epoch)
+    }
+}
+
+/// The error for acknowledgements whose session no longer exists.
+pub(super) fn ended(address: &str) -> ClientError {
+    ClientError::Disconnected {
+        address: address.to_owned(),
+        reason: "the share session has ended".to_owned(),
     }
 }
 
