@@ -2358,3 +2358,460 @@ pub mod admin_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A client message in Receive.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceiveRequest {
+    /// One of these must be set.
+    #[prost(oneof = "receive_request::Request", tags = "1, 2, 3, 4, 5, 6")]
+    pub request: ::core::option::Option<receive_request::Request>,
+}
+/// Nested message and enum types in `ReceiveRequest`.
+pub mod receive_request {
+    /// One of these must be set.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Request {
+        /// Must be the first message, and must not be repeated.
+        #[prost(message, tag = "1")]
+        Start(super::ReceiveStart),
+        /// Marks a job as done.
+        #[prost(message, tag = "2")]
+        Accept(super::AcceptJob),
+        /// Returns a job for a retry.
+        #[prost(message, tag = "3")]
+        Release(super::ReleaseJob),
+        /// Gives up on a job.
+        #[prost(message, tag = "4")]
+        Reject(super::RejectJob),
+        /// Keeps a job locked.
+        #[prost(message, tag = "5")]
+        Extend(super::ExtendLock),
+        /// Requests no further jobs.
+        #[prost(message, tag = "6")]
+        Stop(super::StopReceiving),
+    }
+}
+/// Joins a share group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceiveStart {
+    /// Names of the topics: at least one, and at most 1000.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The share group. A new group starts at the end of its topics, unless its share.auto.offset.reset says otherwise.
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// Flow control: the maximum number of jobs that the worker has received and not ended. Set it to the number of jobs
+    /// that the worker runs at the same time. At most 1000; 0 means 1.
+    #[prost(int32, tag = "3")]
+    pub max_jobs: i32,
+}
+/// Marks a job as done. The group does not deliver it again.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptJob {
+    /// The job's `id`.
+    #[prost(int64, tag = "1")]
+    pub job_id: i64,
+}
+/// Returns a job. The group delivers it again after the backoff, unless it has reached the delivery limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseJob {
+    /// The job's `id`.
+    #[prost(int64, tag = "1")]
+    pub job_id: i64,
+}
+/// Gives up on a job. The group writes a dead letter if it has a dead-letter topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RejectJob {
+    /// The job's `id`.
+    #[prost(int64, tag = "1")]
+    pub job_id: i64,
+    /// Becomes the dead letter's header `__dlq.errors.reason`. It is truncated to 1000 bytes.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Restarts the lock duration of a job. Send it about three times per `lock_duration_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendLock {
+    /// The job's `id`.
+    #[prost(int64, tag = "1")]
+    pub job_id: i64,
+}
+/// Requests no further jobs. Jobs may still arrive until the server sends `stopped`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StopReceiving {}
+/// A server message in Receive.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReceiveResponse {
+    /// One of these is set. If none is, ignore the message: its type is newer than your copy of this file.
+    #[prost(oneof = "receive_response::Response", tags = "1, 2, 3, 4")]
+    pub response: ::core::option::Option<receive_response::Response>,
+}
+/// Nested message and enum types in `ReceiveResponse`.
+pub mod receive_response {
+    /// One of these is set. If none is, ignore the message: its type is newer than your copy of this file.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Response {
+        /// A job to process.
+        #[prost(message, tag = "1")]
+        Job(super::Job),
+        /// The response to `accept`, `release`, `reject` or `extend`.
+        #[prost(message, tag = "2")]
+        Result(super::JobResult),
+        /// The response to `stop`.
+        #[prost(message, tag = "3")]
+        Stopped(super::ReceivingStopped),
+        /// Sent once the worker has joined the group, and then after 5 idle seconds.
+        #[prost(message, tag = "4")]
+        Heartbeat(super::Heartbeat),
+    }
+}
+/// A record that is locked for this worker.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Job {
+    /// Identifies this delivery within the stream.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// Name of the topic.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// Partition, from 0.
+    #[prost(int32, tag = "3")]
+    pub partition: i32,
+    /// The record.
+    #[prost(message, optional, tag = "4")]
+    pub record: ::core::option::Option<Record>,
+    /// The number of this attempt, from 1.
+    #[prost(int32, tag = "5")]
+    pub delivery_count: i32,
+    /// The time after which the group gives the job to another worker, unless the lock is extended, in ms.
+    #[prost(int32, tag = "6")]
+    pub lock_duration_ms: i32,
+}
+/// The result of a message about a job.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobResult {
+    /// The job's `id`.
+    #[prost(int64, tag = "1")]
+    pub job_id: i64,
+    /// True in the response to `extend`, and false if the message ended the job.
+    #[prost(bool, tag = "2")]
+    pub is_extension: bool,
+    /// Set if the message failed, for example because the lock had expired. The group may then deliver the job again. After
+    /// a failed extension the job still counts towards `max_jobs` until you end it.
+    #[prost(message, optional, tag = "3")]
+    pub error: ::core::option::Option<ErrorDetail>,
+}
+/// Confirms that no further jobs will arrive.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceivingStopped {}
+/// Generated client implementations.
+pub mod queue_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Distributes jobs among workers.
+    #[derive(Debug, Clone)]
+    pub struct QueueServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> QueueServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueueServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueueServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Streams jobs to a worker.
+        ///
+        /// The client first sends `start`. It ends each job with `accept`, `release` or `reject`, and sends `extend` to keep a
+        /// job for longer than its lock duration. The server responds to each of these four messages with a `result`.
+        ///
+        /// To shut down, send `stop`, wait for `stopped`, end the remaining jobs, and close your side of the stream. When a
+        /// stream ends, the group delivers its unfinished jobs again. If it fails with UNAVAILABLE, open a new one on any node.
+        pub async fn receive(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ReceiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReceiveResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/distributedlog.v1.QueueService/Receive",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("distributedlog.v1.QueueService", "Receive"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod queue_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with QueueServiceServer.
+    #[async_trait]
+    pub trait QueueService: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Receive method.
+        type ReceiveStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReceiveResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams jobs to a worker.
+        ///
+        /// The client first sends `start`. It ends each job with `accept`, `release` or `reject`, and sends `extend` to keep a
+        /// job for longer than its lock duration. The server responds to each of these four messages with a `result`.
+        ///
+        /// To shut down, send `stop`, wait for `stopped`, end the remaining jobs, and close your side of the stream. When a
+        /// stream ends, the group delivers its unfinished jobs again. If it fails with UNAVAILABLE, open a new one on any node.
+        async fn receive(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ReceiveRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::ReceiveStream>, tonic::Status>;
+    }
+    /// Distributes jobs among workers.
+    #[derive(Debug)]
+    pub struct QueueServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> QueueServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for QueueServiceServer<T>
+    where
+        T: QueueService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/distributedlog.v1.QueueService/Receive" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReceiveSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::StreamingService<super::ReceiveRequest>
+                    for ReceiveSvc<T> {
+                        type Response = super::ReceiveResponse;
+                        type ResponseStream = T::ReceiveStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ReceiveRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::receive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReceiveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for QueueServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "distributedlog.v1.QueueService";
+    impl<T> tonic::server::NamedService for QueueServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}

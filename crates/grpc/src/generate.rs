@@ -7,7 +7,7 @@ use std::path::Path;
 
 use prost::Message;
 
-const SERVICES: [&str; 3] = ["producer", "consumer", "admin"];
+const SERVICES: [&str; 4] = ["producer", "consumer", "admin", "queue"];
 
 fn generate(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let files = SERVICES.map(|name| proto.join(format!("distributedlog/v1/{name}.proto")));

@@ -2,7 +2,8 @@
 //! examples.
 //!
 //! * `server`: the port itself, with health and reflection.
-//! * `producer`, `consumer`, `admin`: one module for each service.
+//! * `producer`, `consumer`, `queue`, `admin`: one module for each service.
+//! * `streams`: the limits and the first message of streams that deliver records.
 //! * `login`: the check before each call.
 //! * `backend`: Kafka clients through which the services reach the cluster.
 //! * `status`: errors.
@@ -20,8 +21,10 @@ mod consumer;
 mod generate;
 mod login;
 mod producer;
+mod queue;
 mod server;
 mod status;
+mod streams;
 
 pub use backend::{Answer, Backend, Node, RecordLimits};
 pub use server::{GrpcError, GrpcPort, GrpcServer};

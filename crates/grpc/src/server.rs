@@ -21,10 +21,12 @@ use crate::connections::{self, PREFACE_TIMEOUT};
 use crate::consumer::Consumers;
 use crate::login::WithLogin;
 use crate::producer::Producers;
+use crate::queue::Queues;
 use crate::v1;
 use crate::v1::admin_service_server::AdminServiceServer;
 use crate::v1::consumer_service_server::ConsumerServiceServer;
 use crate::v1::producer_service_server::ProducerServiceServer;
+use crate::v1::queue_service_server::QueueServiceServer;
 
 /// Size limit of a message from a client, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -140,6 +142,12 @@ impl GrpcPort {
             ))
             .add_service(WithLogin::new(
                 backend,
+                QueueServiceServer::new(Queues::new(backend.clone(), stop.clone()))
+                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                    .accept_compressed(CompressionEncoding::Gzip),
+            ))
+            .add_service(WithLogin::new(
+                backend,
                 AdminServiceServer::new(Admin::new(backend.clone()))
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
@@ -200,6 +208,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         "",
         ProducerServiceServer::<Producers>::NAME,
         ConsumerServiceServer::<Consumers>::NAME,
+        QueueServiceServer::<Queues>::NAME,
         AdminServiceServer::<Admin>::NAME,
     ];
     for service in services {

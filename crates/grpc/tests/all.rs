@@ -5,5 +5,6 @@ mod admin;
 mod common;
 mod consume;
 mod produce;
+mod queue;
 mod quotas;
 mod released;

@@ -1,9 +1,11 @@
 //! Each gRPC method and each HTTP path: without a login, with a wrong password, without rights, with rights to another name, with
 //! each right missing in turn, and with exactly the rights in `docs/GRPC.md`.
 
+use dlog_grpc::v1::queue_service_client::QueueServiceClient;
 use dlog_grpc::v1::{
     AlterTopicConfigsRequest, CommitRequest, DeleteTopicRequest, FetchRequest, GetTopicRequest,
-    PartitionOffset, ProduceAtRequest, ProduceStreamRecords,
+    PartitionOffset, ProduceAtRequest, ProduceStreamRecords, ReceiveRequest, ReceiveStart,
+    receive_request, receive_response,
 };
 use prost::Message as _;
 use tokio_stream::StreamExt as _;
@@ -14,7 +16,7 @@ use ResourceType::{Cluster, Group, Topic};
 
 type Right = (Operation, ResourceType);
 
-const METHODS: [(&str, &[Right]); 12] = [
+const METHODS: [(&str, &[Right]); 13] = [
     ("CreateTopic", &[(Create, Topic)]),
     ("DeleteTopic", &[(Delete, Topic)]),
     ("ListTopics", &[(Describe, Topic)]),
@@ -24,6 +26,7 @@ const METHODS: [(&str, &[Right]); 12] = [
     ("Fetch", &[(Read, Topic)]),
     ("Subscribe", &[(Read, Topic), (Read, Group)]),
     ("Commit", &[(Read, Topic), (Read, Group)]),
+    ("Receive", &[(Read, Topic), (Read, Group)]),
     ("Produce", &[(Write, Topic)]),
     ("ProduceAt", &[(Write, Topic)]),
     ("ProduceStream", &[(Write, Topic)]),
@@ -35,6 +38,7 @@ pub async fn outcome(channel: &Channel, method: &str, login: Option<&str>, name:
     let call = async {
         match method {
             "Fetch" | "Subscribe" | "Commit" => consume(channel, method, login, name).await,
+            "Receive" => receive(channel, login, name).await,
             "Produce" | "ProduceAt" | "ProduceStream" => write(channel, method, login, name).await,
             _ => administer(channel, method, login, name).await,
         }
@@ -143,6 +147,24 @@ async fn consume(
     Ok(())
 }
 
+async fn receive(channel: Channel, login: Option<&str>, topic: String) -> Result<(), Status> {
+    let start = ReceiveStart {
+        topics: vec![topic.clone()],
+        group: topic,
+        max_jobs: 1,
+    };
+    let request = Some(receive_request::Request::Start(start));
+    let requests = tokio_stream::once(ReceiveRequest { request }).chain(tokio_stream::pending());
+    let mut service = QueueServiceClient::new(channel);
+    let mut stream = service.receive(with_header(login, requests)).await?;
+    while let Some(message) = stream.get_mut().message().await? {
+        if matches!(message.response, Some(receive_response::Response::Job(_))) {
+            return Ok(());
+        }
+    }
+    Err(Status::aborted("the stream has ended"))
+}
+
 async fn write(
     channel: Channel,
     method: &str,
@@ -230,6 +252,10 @@ async fn each_method_needs_exactly_its_rights() {
                 )];
                 let topic = dlog_client::ConfigResource::Topic(&name);
                 admin.change_settings(topic, &set).await.unwrap();
+            }
+            if method == "Receive" {
+                let start = [((name.clone(), 0), 0)].into();
+                admin.set_share_offsets(&name, &start).await.unwrap();
             }
             add_user(&admin, (&name, "pencil")).await;
             for (at, &(operation, kind)) in rights.iter().enumerate() {

@@ -77,7 +77,9 @@ impl Unsent {
                         message.next_offset = record.offset;
                         return Ok(Some(message));
                     }
-                    message.records.extend(self.batch.next().map(of));
+                    message
+                        .records
+                        .extend(self.batch.next().map(record_message));
                 }
                 match fetched.take_batch(&at.0) {
                     Some(records) => self.batch = records?.into_iter(),
@@ -103,7 +105,7 @@ pub fn size(record: &Record) -> usize {
     optional(&record.key) + optional(&record.value) + headers.sum::<usize>() + OVERHEAD_BYTES
 }
 
-fn of(record: Record) -> v1::Record {
+pub fn record_message(record: Record) -> v1::Record {
     let headers = record.headers.into_iter().map(|header| v1::Header {
         // In Kafka, header names are UTF-8 only by convention.
         key: String::from_utf8_lossy(&header.key).into_owned(),

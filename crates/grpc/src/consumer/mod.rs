@@ -25,17 +25,17 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::backend::{Backend, Caller};
 use crate::login::admitted;
 use crate::status::{About, invalid, refused, status, stopping};
+use crate::streams::MAX_QUEUED_RESPONSES;
 use crate::v1::consumer_service_server::ConsumerService;
 use crate::v1::position::At;
 use crate::v1::{
     self, CommitRequest, CommitResponse, Edge, FetchRequest, FetchResponse, IsolationLevel,
     PartitionOffset, SubscribeRequest, SubscribeResponse,
 };
+pub use answers::record_message;
 use answers::{MAX_MESSAGE_BYTES, Unsent};
 use subscription::Subscription;
 
-/// Limit of answers that wait for a client that does not read.
-const QUEUE: usize = 4;
 /// Longest time that a fetch waits for records.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
@@ -151,7 +151,7 @@ impl ConsumerService for Consumers {
         request: Request<Streaming<SubscribeRequest>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let (caller, requests) = admitted(request)?;
-        let (answers, out) = mpsc::channel(QUEUE);
+        let (answers, out) = mpsc::channel(MAX_QUEUED_RESPONSES);
         let (backend, stop) = (self.backend.clone(), self.stop.clone());
         tokio::spawn(boxed(async move {
             let lease = backend.lease_for_stream(&caller);

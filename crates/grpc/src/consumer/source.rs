@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::{answers, committed_only, position};
 use crate::status::{About, invalid, refused, status};
+use crate::streams::check_topics;
 use crate::v1::{SubscribeStart, TopicPartitions};
 
 /// Time between two checks for new partitions of a topic.
@@ -25,8 +26,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Time limit for a group member to release revoked partitions. It is longer than the time that the client has for them
 /// (`RELEASE_TIMEOUT`).
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit of topic names in one subscription.
-const MAX_TOPICS: usize = 1000;
 
 /// The source of a subscription's records.
 pub enum Source {
@@ -54,11 +53,7 @@ pub struct Chosen {
 impl Source {
     /// The source that the first message of the stream describes.
     pub async fn begin(client: Client, start: &SubscribeStart) -> Result<Self, Status> {
-        if start.topics.is_empty() || start.topics.len() > MAX_TOPICS {
-            return Err(invalid(&format!(
-                "topics must have 1 to {MAX_TOPICS} names"
-            )));
-        }
+        check_topics(&start.topics)?;
         let consumer = dlog_client::ConsumerConfig {
             committed_only: committed_only(start.isolation_level)?,
             ..answers::fetching()

@@ -19,19 +19,16 @@ use super::source::{Source, by_topic};
 use super::{offsets, position, resolve};
 use crate::backend::Lease;
 use crate::status::{About, detail, invalid, refused, status, status_detail, stopping, unreadable};
+use crate::streams::{HEARTBEAT_INTERVAL, read_start};
 use crate::v1::subscribe_request::Request as RequestKind;
 use crate::v1::subscribe_response::Response as Answer;
 use crate::v1::{
     Assignment, Committed, ErrorDetail, Heartbeat, Revocation, Seek, Seeked, SubscribeRequest,
-    SubscribeResponse, SubscribeStart,
+    SubscribeResponse,
 };
 
-/// The server sends a heartbeat after this time without another message.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a client has to finish with revoked partitions.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for the first message of a stream.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A subscription.
 pub struct Subscription {
@@ -56,7 +53,11 @@ impl Subscription {
         answers: mpsc::Sender<Result<SubscribeResponse, Status>>,
         stop: CancellationToken,
     ) -> Result<(), Status> {
-        let start = first(&mut requests).await?;
+        let start_of = |first: SubscribeRequest| match first.request {
+            Some(RequestKind::Start(start)) => Some(start),
+            _ => None,
+        };
+        let start = read_start(&mut requests, start_of).await?;
         let credits = match &start.credits {
             Some(granted) => Credits::begin(granted)?,
             None => Credits::default(),
@@ -239,18 +240,6 @@ impl Subscription {
         let sent = self.answers.send(Ok(answer)).await;
         self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
         sent.map_err(|_| Status::cancelled("the client disconnected"))
-    }
-}
-
-async fn first(requests: &mut Streaming<SubscribeRequest>) -> Result<SubscribeStart, Status> {
-    let first = tokio::time::timeout(START_TIMEOUT, requests.message()).await;
-    match first
-        .unwrap_or(Ok(None))
-        .map_err(unreadable)?
-        .and_then(|first| first.request)
-    {
-        Some(RequestKind::Start(start)) => Ok(start),
-        _ => Err(invalid("the first message must be start")),
     }
 }
 
