@@ -1,7 +1,12 @@
 //! The commands for queues: `dlog consume --share-group`, `dlog group config`, and the offsets of share groups.
 
-use dlog_system_tests::command::Cli;
-use dlog_system_tests::server::Server;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use dlog_system_tests::command::{Cli, signal};
+use dlog_system_tests::server::{Server, ServerOptions};
+use dlog_system_tests::wait_for;
+use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -94,4 +99,105 @@ fn the_settings_of_a_group_change_before_it_exists() {
     assert!(error.contains("mean share.auto.offset.reset?"), "{error}");
     let error = error_of(&cli, "group config workers --set share.isolation.level=x");
     assert!(error.contains("read_committed"), "{error}");
+}
+
+fn exec(cli: &Cli, command: &str, options: &str) -> Command {
+    let arguments = format!("consume jobs --share-group workers --from beginning {options} --exec");
+    let mut worker = cli.command(&words(&arguments)).unwrap();
+    worker.arg(command);
+    worker
+}
+
+fn lag(cli: &Cli) -> serde_json::Value {
+    cli.json(&words("group describe workers --json")).unwrap()[0]["lag"].clone()
+}
+
+#[test]
+fn the_exit_code_of_a_command_decides_the_outcome() {
+    let (_folder, _server, cli) = with_jobs();
+    let create = "topic create dlq.jobs --config errors.deadletterqueue.group.enable=true";
+    let configure = words("group config workers --set errors.deadletterqueue.topic.name=dlq.jobs");
+    let warning = String::from_utf8(cli.output(&configure).unwrap().stderr).unwrap();
+    assert!(warning.contains(create), "{warning}");
+    cli.run(&words(create)).unwrap();
+    let command = r#"job="$(cat)/$DLOG_JOB_DELIVERY_COUNT"; echo "$job"
+        case $job in 3/1) exit 1;; 3/2) kill -9 $$;; 5/*) printf 'first\nno such photo\n\n' >&2; exit 65;; esac"#;
+    let output = exec(&cli, command, "-n 12 --parallel 3").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let mut runs = Vec::from_iter(str::from_utf8(&output.stdout).unwrap().lines());
+    runs.sort_unstable();
+    assert_eq!(
+        runs.join(" "),
+        "0/1 1/1 2/1 3/1 3/2 3/3 4/1 5/1 6/1 7/1 8/1 9/1"
+    );
+    let headers = cli
+        .run(&words(
+            "consume dlq.jobs --from beginning -f -n 1 --template %h",
+        ))
+        .unwrap();
+    assert!(
+        headers.contains("offset=5,") && headers.ends_with("reason=no such photo"),
+        "{headers}"
+    );
+}
+
+#[test]
+fn a_command_gets_the_record_as_data_and_a_missing_one_stops_the_worker() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(folder.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    let record = b"$(exit 1)';:`exit 1`\n";
+    cli.run_with(&words("produce jobs -k : -H a=b"), record)
+        .unwrap();
+    let output = exec(&cli, "./missing", "--parallel 1").output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        !output.status.success() && error.contains("cannot find"),
+        "{error}"
+    );
+    let command = "cat; echo; env | grep ^DLOG_JOB_ | grep -v TIMESTAMP | LC_ALL=C sort";
+    let output = exec(&cli, command, "-n 1").output().unwrap();
+    let expected = r#"`exit 1`
+DLOG_JOB_DELIVERY_COUNT=2
+DLOG_JOB_GROUP=workers
+DLOG_JOB_HEADERS=[{"key":"a","value":"b"}]
+DLOG_JOB_KEY=$(exit 1)';
+DLOG_JOB_KEY_BASE64=JChleGl0IDEpJzs=
+DLOG_JOB_OFFSET=0
+DLOG_JOB_PARTITION=0
+DLOG_JOB_TOPIC=jobs
+"#;
+    assert_eq!(str::from_utf8(&output.stdout).unwrap(), expected);
+}
+
+#[test]
+fn a_worker_renews_its_locks_and_finishes_its_jobs_after_sigterm() {
+    let (folder, server) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let options = ServerOptions::new(server.path());
+    let options = options.set("group.share.min.record.lock.duration.ms", "1000");
+    let server = options.start().unwrap();
+    let cli = Cli::new(server.kafka);
+    cli.run_with(&["produce", "jobs"], b"0\n1\n2\n").unwrap();
+    cli.run(&words(
+        "group config workers --set share.record.lock.duration.ms=3000",
+    ))
+    .unwrap();
+    // Each job outlasts its lock duration, and then waits for a file.
+    let command =
+        "sleep 4; touch $(cat); for _ in $(seq 1200); do [ -e end ] && exit; sleep 0.05; done";
+    let mut worker = exec(&cli, command, "--parallel 2");
+    let worker = worker.current_dir(folder.path()).stderr(Stdio::piped());
+    let mut worker = worker.spawn().unwrap();
+    let exists = |name| folder.path().join(name).exists();
+    wait_for("two jobs", || (exists("0") && exists("1")).then_some(())).unwrap();
+    signal(worker.id(), Signal::TERM).unwrap();
+    let mut notes = BufReader::new(worker.stderr.take().unwrap()).lines();
+    let note = notes.next().unwrap().unwrap();
+    assert!(note.contains("stopping after 2 running jobs"), "{note}");
+    std::fs::write(folder.path().join("end"), "").unwrap();
+    assert!(worker.wait().unwrap().success());
+    assert_eq!(
+        (notes.count(), lag(&cli), exists("2")),
+        (0, json!(1), false)
+    );
 }

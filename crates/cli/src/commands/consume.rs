@@ -1,12 +1,14 @@
 //! `dlog consume`: records of topics to standard output.
 //!
 //! [`reading`] chooses partitions itself, [`member`] gets them from a group, and [`worker`] gets single records from a share
-//! group. All pass their records to an [`Output`].
+//! group. All pass their records to an [`Output`]. [`exec`] runs a command for each record instead.
 //!
 //! Invariants: without `--follow` it ends at the ends that the partitions had when it began; when a
 //! broker goes away and comes back, no record is lost or printed twice.
 
 mod decoding;
+mod exec;
+mod job;
 mod member;
 pub(super) mod print;
 mod reading;
@@ -40,7 +42,8 @@ const EXAMPLES: &str = "Examples:
   dlog consume orders --from -10 --decode          # Avro, Protobuf and JSON Schema as JSON
   dlog consume orders payments --from -1h --until -30m
   dlog consume --regex 'orders-.*' --group billing   # continues at the group's offsets, and commits what it has printed
-  dlog consume jobs --share-group workers --from beginning   # a queue: accepts each record that it has printed";
+  dlog consume jobs --share-group workers --from beginning   # a queue: accepts each record that it has printed
+  dlog consume jobs --share-group workers --exec ./resize.sh --parallel 4";
 
 /// Options of `dlog consume`.
 #[derive(Args, Debug)]
@@ -83,6 +86,25 @@ pub struct ConsumeArgs {
         conflicts_with = "group"
     )]
     acknowledge: Option<worker::Outcome>,
+    /// Run this shell command for each record of a share group, instead of printing the record.
+    ///
+    /// The command reads the value from standard input. The environment variables DLOG_JOB_TOPIC, DLOG_JOB_PARTITION,
+    /// DLOG_JOB_OFFSET, DLOG_JOB_TIMESTAMP, DLOG_JOB_GROUP, DLOG_JOB_DELIVERY_COUNT, DLOG_JOB_KEY, DLOG_JOB_KEY_BASE64 and
+    /// DLOG_JOB_HEADERS contain the metadata.
+    ///
+    /// Exit code 0 accepts the record. 65 rejects it, with the last line of standard error as the reason. Any other
+    /// result releases it for a retry; 126 and 127 also stop the worker. The lock is renewed while the command runs.
+    /// SIGTERM or Ctrl-C lets running commands finish, and a second signal kills them.
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        requires = "share_group",
+        conflicts_with_all = ["group", "acknowledge", "format", "template", "null_marker", "decode"]
+    )]
+    exec: Option<String>,
+    /// Number of --exec commands that run at the same time. The default is 1.
+    #[arg(long, value_name = "N", requires = "exec", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    parallel: Option<u16>,
     /// Where to begin in each partition: beginning, end, an offset, -N for the last N records, or a time:
     /// 2026-12-17T06:00:00Z, -1h for an hour ago, or @ followed by Unix ms. The default is end, or beginning with
     /// --until.
@@ -198,6 +220,10 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
         }
         if arguments.decode && arguments.format == Format::Hex {
             bail!("--format hex prints bytes, so it cannot be used with --decode");
+        }
+        if let (Some(command), Some(group)) = (&arguments.exec, &arguments.share_group) {
+            exec::run(&arguments, group, command).await?;
+            return Ok(ExitCode::SUCCESS);
         }
         let mut output = Output::new(&arguments);
         let is_done = match (&arguments.group, &arguments.share_group) {

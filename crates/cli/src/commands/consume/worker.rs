@@ -4,7 +4,7 @@
 //! than it will print, so it uses no delivery attempts of other records.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
@@ -23,6 +23,10 @@ const MAX_LOCKED_RECORDS: u64 = 500;
 
 /// Longest wait for an open fetch after a signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// With `--acknowledge release`, records are released when no further one has arrived for this time. The broker sends a new member
+/// one record at a time, so an immediate release would use up all attempts of the first record.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// The values of `--acknowledge`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -44,65 +48,103 @@ pub(super) async fn consume(
     check_options(arguments, group)?;
     let stop = connection::stop_signal();
     tokio::pin!(stop);
-    let mut member = tokio::select! {
-        joined = join(arguments, group, output) => joined?,
+    let (client, mut member) = tokio::select! {
+        joined = join(arguments, group) => joined?,
         () = &mut stop => return Ok(false),
     };
+    output.connect(&client);
+    let mut printed = Printed::default();
     let work = async {
-        while !output.is_full() {
+        let mut is_done = true;
+        while is_done && !output.is_full() {
             let left = arguments.count.map_or(u64::MAX, |all| all - output.printed);
-            let deliveries = tokio::select! {
-                polled = member.poll(left.min(MAX_LOCKED_RECORDS) as usize) => polled?,
-                () = &mut stop => return drain(&mut member, output).await.map(|()| false),
-            };
-            process(&member, deliveries, output).await?;
+            let wanted = left.min(MAX_LOCKED_RECORDS.saturating_sub(printed.records));
+            tokio::select! {
+                polled = member.poll(wanted as usize) => printed.print(polled?, output).await?,
+                () = &mut stop => is_done = false,
+            }
+            if printed.is_due(arguments.acknowledge) {
+                printed.acknowledge(&member, arguments.acknowledge).await?;
+            }
         }
-        Ok(true)
+        while !is_done
+            && member.is_fetching()
+            && let Ok(polled) = tokio::time::timeout(DRAIN_TIMEOUT, member.poll(0)).await
+        {
+            printed.print(polled?, output).await?;
+        }
+        printed.acknowledge(&member, arguments.acknowledge).await?;
+        Ok(is_done)
     };
     let is_done = work.await;
     member.close().await;
     is_done
 }
 
-/// Prints the records of the fetches that are still open.
-async fn drain(member: &mut ShareConsumer, output: &mut Output<'_>) -> Result<()> {
-    while member.is_fetching()
-        && let Ok(polled) = tokio::time::timeout(DRAIN_TIMEOUT, member.poll(0)).await
-    {
-        process(member, polled?, output).await?;
-    }
-    Ok(())
+/// Polls that are not acknowledged yet. After an error of the output their records stay locked until the member closes.
+#[derive(Default)]
+struct Printed {
+    /// Each with the number of its records that were printed.
+    polls: Vec<(Deliveries, usize)>,
+    records: u64,
+    last_record_at: Option<Instant>,
 }
 
-/// Prints records, and acknowledges them. After an error of the output they stay locked until the member closes.
-async fn process(
-    member: &ShareConsumer,
-    mut deliveries: Deliveries,
-    output: &mut Output<'_>,
-) -> Result<()> {
-    let mut printed = 0;
-    for it in deliveries.records() {
-        if output.is_full() {
-            break;
+impl Printed {
+    async fn print(&mut self, deliveries: Deliveries, output: &mut Output<'_>) -> Result<()> {
+        let mut printed = 0;
+        for it in deliveries.records() {
+            if output.is_full() {
+                break;
+            }
+            output
+                .print_record(&it.topic, it.partition, &it.record, Some(it.delivery_count))
+                .await?;
+            printed += 1;
         }
-        output
-            .print_record(&it.topic, it.partition, &it.record, Some(it.delivery_count))
-            .await?;
-        printed += 1;
-    }
-    output.flush()?;
-    let outcome = |index| match output.arguments.acknowledge {
-        _ if index >= printed => Acknowledgement::Release,
-        None | Some(Outcome::Accept) => Acknowledgement::Accept,
-        Some(Outcome::Release) => Acknowledgement::Release,
-        Some(Outcome::Reject) => Acknowledgement::Reject,
-    };
-    match member.acknowledge(&deliveries, outcome).await {
-        Err(error) if error.is_retriable() || has_lost_locks(&error) => {
-            connection::note(&format!("{error}; the group may deliver them again"));
+        if printed > 0 {
+            self.last_record_at = Some(Instant::now());
         }
-        acknowledged => acknowledged?,
+        output.flush()?;
+        self.records += deliveries.records().len() as u64;
+        self.polls.push((deliveries, printed));
+        Ok(())
     }
+
+    fn is_due(&self, outcome: Option<Outcome>) -> bool {
+        !matches!(outcome, Some(Outcome::Release))
+            || self.records >= MAX_LOCKED_RECORDS
+            || self
+                .last_record_at
+                .is_none_or(|it| it.elapsed() >= RELEASE_DELAY)
+    }
+
+    async fn acknowledge(
+        &mut self,
+        member: &ShareConsumer,
+        outcome: Option<Outcome>,
+    ) -> Result<()> {
+        for (mut deliveries, printed) in std::mem::take(self).polls {
+            let outcome = |index| match outcome {
+                _ if index >= printed => Acknowledgement::Release,
+                None | Some(Outcome::Accept) => Acknowledgement::Accept,
+                Some(Outcome::Release) => Acknowledgement::Release,
+                Some(Outcome::Reject) => Acknowledgement::Reject,
+            };
+            match member.acknowledge(&deliveries, outcome).await {
+                Err(error) if error.is_retriable() || has_lost_locks(&error) => {
+                    connection::note(&format!("{error}; the group may deliver them again"));
+                }
+                acknowledged => acknowledged?,
+            }
+            report_errors(&mut deliveries)?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints a note for each damaged batch, and returns any other error.
+pub(super) fn report_errors(deliveries: &mut Deliveries) -> Result<()> {
     for error in deliveries.take_errors() {
         match error {
             ClientError::Record { .. } => connection::note(&format!(
@@ -119,7 +161,7 @@ fn has_lost_locks(error: &ClientError) -> bool {
 }
 
 /// Refuses the options that a share group cannot follow.
-fn check_options(arguments: &ConsumeArgs, group: &str) -> Result<()> {
+pub(super) fn check_options(arguments: &ConsumeArgs, group: &str) -> Result<()> {
     let filters = [
         ("--key", arguments.key.is_some()),
         ("--partitions", !arguments.partitions.is_empty()),
@@ -143,13 +185,8 @@ fn check_options(arguments: &ConsumeArgs, group: &str) -> Result<()> {
     Ok(())
 }
 
-async fn join(
-    arguments: &ConsumeArgs,
-    group: &str,
-    output: &mut Output<'_>,
-) -> Result<ShareConsumer> {
+pub(super) async fn join(arguments: &ConsumeArgs, group: &str) -> Result<(Client, ShareConsumer)> {
     let client = super::reading::connect(arguments).await?;
-    output.connect(&client);
     for topic in arguments.names() {
         if arguments.from.is_some() || arguments.from_beginning {
             begin_at(&client, group, topic, arguments.from()).await?;
@@ -158,7 +195,7 @@ async fn join(
         }
     }
     let config = ShareConsumerConfig::new(group, arguments.names().cloned().collect());
-    Ok(ShareConsumer::join(client, config).await?)
+    Ok((client.clone(), ShareConsumer::join(client, config).await?))
 }
 
 /// The partitions of a topic in which the group has no start offset.

@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use anyhow::Result;
 use clap::Args;
 use dlog_client::Client;
+use dlog_metadata::configs::group::queue::QueueValues;
+use kafka_protocol::ResponseError;
 use serde_json::json;
 
 use crate::commands::connection::{self, RemoteArgs, check_names, setting};
-use crate::text::write_line;
+use crate::text::{shell, write_line};
 
 /// Options of `dlog group config`.
 #[derive(Args, Debug)]
@@ -39,6 +41,7 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, arguments: ConfigA
     let changes: Vec<_> = sets.chain(resets).collect();
     if !changes.is_empty() {
         client.change_group_settings(group, &changes).await?;
+        warn_of_missing_dead_letter_topic(client, &changes).await;
         if !arguments.all {
             return super::done(remote, "altered", group);
         }
@@ -60,4 +63,25 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, arguments: ConfigA
         connection::note("all settings have their default; --all shows them");
     }
     Ok(())
+}
+
+/// The broker accepts a dead-letter topic that does not exist yet, so a typing error would show only when a record fails.
+async fn warn_of_missing_dead_letter_topic(client: &Client, changes: &[(String, Option<String>)]) {
+    let setting = QueueValues::errors_deadletterqueue_topic_name.name;
+    let value = changes.iter().rfind(|it| it.0 == setting);
+    let Some(topic) = value
+        .and_then(|it| it.1.as_deref())
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+    else {
+        return;
+    };
+    let error = client.refresh(topic, false).await.err();
+    if error.and_then(|it| it.response_error()) == Some(ResponseError::UnknownTopicOrPartition) {
+        connection::note(&format!(
+            "the dead-letter topic {topic} does not exist yet; create it with: dlog topic create {} --config \
+             errors.deadletterqueue.group.enable=true",
+            shell::quoted(topic)
+        ));
+    }
 }
