@@ -2,9 +2,10 @@
 //!
 //! Each writes numbers to a topic of its own, and reads those of the other one. The node that is killed is the one that both talk
 //! to, and leads a partition. Every number must be there once, and those of a partition in their order. Then one of them shares a
-//! group with a Kafka client (`group`).
+//! group with a Kafka client (`group`). The queue workers in Python and Node.js run last (`workers`).
 
 mod group;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -40,7 +41,10 @@ pub struct GrpcOptions {
 const NODES: usize = 3;
 const PARTITIONS: usize = 3;
 /// A long timeout, so that a slow node does not count as dead. A killed node is detected at once anyway.
-const SETTINGS: [(&str, &str); 1] = [("broker.session.timeout.ms", "30000")];
+const SETTINGS: [(&str, &str); 2] = [
+    ("broker.session.timeout.ms", "30000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+];
 /// No program is slower than this.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -55,7 +59,11 @@ struct Example {
 /// Runs it as one step.
 pub fn run(steps: &mut Steps, options: &GrpcOptions) {
     steps.record("grpc", |root| {
-        for (program, flag) in [("python3", "--version"), ("go", "version")] {
+        for (program, flag) in [
+            ("python3", "--version"),
+            ("go", "version"),
+            ("npm", "--version"),
+        ] {
             if !is_installed(program, flag) {
                 let missing = format!("{program} is not installed");
                 return Ok(match options.all {
@@ -81,7 +89,8 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
         }
         let mut cluster = Cluster::start_here(&dlog, &folder, NODES, &SETTINGS)?;
         let judged = through_a_kill(&mut cluster, &examples, options.lines)
-            .and_then(|()| group::through_a_kill(&mut cluster, &examples[0]));
+            .and_then(|()| group::through_a_kill(&mut cluster, &examples[0]))
+            .and_then(|()| workers::run(root, &cluster));
         judged.with_context(|| format!("what it left is in {}", folder.display()))?;
         cluster.stop()?;
         Ok(Outcome::Passed)
@@ -93,6 +102,7 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
 /// # Errors
 /// When a toolchain is missing, or an installation fails.
 pub fn install(root: &Path) -> Result<()> {
+    workers::install_node_example(root)?;
     prepare(root).map(drop)
 }
 

@@ -136,6 +136,13 @@ impl Operator {
         Ok(numbers)
     }
 
+    /// The number of records that a group has not finished.
+    pub(crate) fn group_lag(&self, group: &str) -> Result<u64> {
+        let described = self.run(&format!("group describe {group} --json"))?;
+        let lag = serde_json::from_str::<serde_json::Value>(&described)?["lag"].as_u64();
+        lag.ok_or_else(|| anyhow::anyhow!("the lag of {group} is unknown"))
+    }
+
     /// Adds a user with [`PASSWORD`].
     ///
     /// # Errors
