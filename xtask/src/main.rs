@@ -140,8 +140,8 @@ enum Command {
     /// Tests and measures queues with real clients.
     ///
     /// The step `kafka` compares dead letters with Apache Kafka's. `order` checks per-key ordering with Java, franz-go and
-    /// librdkafka, while workers and nodes are killed. `targets` checks the performance targets. `peers` compares plain queues
-    /// with Kafka, and with RabbitMQ if Debian's rabbitmq-server is installed.
+    /// librdkafka, while workers and nodes are killed. `slow` runs slow and crashing jobs, also over gRPC and with `--exec`.
+    /// `targets` checks the performance targets. `peers` compares plain queues with Kafka, and with RabbitMQ if Debian's rabbitmq-server is installed.
     Queues(queues::QueuesOptions),
     /// Runs Kafka Streams with `group.protocol=streams`.
     ///

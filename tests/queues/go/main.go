@@ -24,6 +24,8 @@ func main() {
 			go work(worker, address, rest[0], rest[1], millis(3), millis(4))
 		}
 		select {}
+	case "slow":
+		slowWorker(address, rest[0])
 	case "member":
 		member(address, rest[0], rest[1], millis(3))
 	case "fill":

@@ -19,6 +19,7 @@ public final class QueuesMain {
             case "report" -> Jobs.report(bootstrap, arguments[2], arguments[3], arguments[4], parseLong(arguments[5]));
             case "work" -> new Workers(bootstrap, arguments[2], arguments[3], parseLong(arguments[5]), parseLong(arguments[6]))
                     .run(Integer.parseInt(arguments[4]));
+            case "slow" -> SlowWorker.run(bootstrap, arguments[2], Arrays.copyOfRange(arguments, 3, arguments.length));
             default -> throw new IllegalArgumentException("unknown mode " + arguments[0]);
         }
     }

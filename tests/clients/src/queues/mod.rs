@@ -2,6 +2,7 @@
 //!
 //! * `letters`: the same questions about dead letters to Apache Kafka and to this server.
 //! * `order`: `workers` of three clients on three nodes, with kills. `judge` checks their `history`.
+//! * `slow`: slow and crashing jobs, with six kinds of workers.
 //! * `targets`: the speed, traffic and memory of queues, as ratios.
 //! * `peers`: plain queues beside Kafka's share groups and the quorum queues of `rabbitmq`.
 
@@ -12,6 +13,7 @@ mod letters;
 mod order;
 mod peers;
 mod rabbitmq;
+mod slow;
 mod targets;
 mod workers;
 
@@ -35,6 +37,9 @@ pub struct QueuesOptions {
     /// Run only this step.
     #[arg(long, value_name = "STEP", value_parser = STEPS)]
     pub only: Option<String>,
+    /// Run only this part of the step, such as `poison` for `slow`.
+    #[arg(long, value_name = "PART", requires = "only")]
+    pub part: Option<String>,
     /// The server's program, instead of the one that cargo builds.
     #[arg(long, value_name = "PATH", env = "DLOG_BIN")]
     pub program: Option<PathBuf>,
@@ -46,7 +51,7 @@ pub struct QueuesOptions {
     pub seed: Option<u64>,
 }
 
-const STEPS: [&str; 4] = ["kafka", "order", "targets", "peers"];
+const STEPS: [&str; 5] = ["kafka", "order", "slow", "targets", "peers"];
 
 /// Names and values of settings.
 type Settings = &'static [(&'static str, &'static str)];
@@ -63,7 +68,9 @@ const QUICK_JOINS: Settings = &[
 pub fn run(steps: &mut Steps, options: &QueuesOptions) {
     let seed = options.seed.unwrap_or_else(rand::random);
     let mut step = |step: &str, part: &str, work: &dyn Fn(&Bench) -> Result<Outcome>| {
-        if options.only.as_deref().is_none_or(|only| only == step) {
+        if options.only.as_deref().is_none_or(|only| only == step)
+            && options.part.as_deref().is_none_or(|only| only == part)
+        {
             let name = format!("{step} {part}");
             let name = name.trim_end();
             steps.record(&format!("queues: {name}"), |root| {
@@ -79,6 +86,11 @@ pub fn run(steps: &mut Steps, options: &QueuesOptions) {
     for client in Client::ALL {
         step("order", client.name(), &|bench| {
             order::run(bench, client, seed).map(passed)
+        });
+    }
+    for (name, load) in slow::Load::ALL {
+        step("slow", name, &|bench| {
+            slow::run(bench, load, seed).map(passed)
         });
     }
     step("targets", "workers", &|bench| {
@@ -111,7 +123,7 @@ impl Bench {
     fn prepare(root: &Path, name: &str, options: &QueuesOptions) -> Result<Self> {
         let program = options.program.clone();
         let build = match options.only.as_deref() {
-            Some("kafka" | "order") => server::build,
+            Some("kafka" | "order" | "slow") => server::build,
             _ => server::build_release,
         };
         let program = program.map_or_else(|| build(root), Ok)?;
