@@ -19,24 +19,6 @@ type Gauge = (&'static str, &'static str, fn(&GroupSums) -> i64);
 /// A counter of each group: its name, its help, and its value.
 type Counter = (&'static str, &'static str, fn(&Events) -> i64);
 
-const COUNTERS: [Counter; 3] = [
-    (
-        "queue_expired_locks",
-        "Records whose lock expired before their member acknowledged them",
-        |it| it.expired_locks,
-    ),
-    (
-        "queue_redeliveries",
-        "Deliveries of records after their first one",
-        |it| it.redeliveries,
-    ),
-    (
-        "queue_lost_records",
-        "Records that retention or compaction deleted before the share group finished them",
-        |it| it.deleted,
-    ),
-];
-
 const GAUGES: [Gauge; 6] = [
     (
         "queue_ready_records",
@@ -94,7 +76,25 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     let mut events = Vec::from_iter(events);
     events.cold_sort_by_key(|(_, it)| Reverse((it.deleted, it.expired_locks, it.redeliveries)));
     events.truncate(MAX_GROUPS);
-    for (name, help, value) in COUNTERS {
+    // The generator of docs/METRICS.md takes the type of a table from the next call that exports one.
+    let event_counters: [Counter; 3] = [
+        (
+            "queue_expired_locks",
+            "Records whose lock expired before their member acknowledged them",
+            |it| it.expired_locks,
+        ),
+        (
+            "queue_redeliveries",
+            "Deliveries of records after their first one",
+            |it| it.redeliveries,
+        ),
+        (
+            "queue_lost_records",
+            "Records that retention or compaction deleted before the share group finished them",
+            |it| it.deleted,
+        ),
+    ];
+    for (name, help, value) in event_counters {
         let values = events
             .iter()
             .map(|(group, events)| (GroupLabel::of(group), value(events).unsigned_abs()));
