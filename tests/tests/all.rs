@@ -40,6 +40,7 @@ mod open_files;
 mod permissions;
 mod queue_commands;
 mod quotas;
+mod redrive;
 mod refused_apis;
 mod released;
 mod replica_counts;

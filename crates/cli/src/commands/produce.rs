@@ -142,7 +142,7 @@ pub struct ProduceArgs {
 
 /// The values of `--partitioner`. The aliases are the clients, and the values of librdkafka's setting.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum KeyHash {
+pub(super) enum KeyHash {
     /// Compatible with Java, franz-go, KafkaJS and kafka-python.
     #[value(aliases = ["java", "murmur2_random"])]
     Murmur2,
@@ -152,6 +152,16 @@ enum KeyHash {
     /// Compatible with Sarama.
     #[value(aliases = ["sarama", "fnv1a_random"])]
     Fnv1a,
+}
+
+impl From<KeyHash> for Partitioner {
+    fn from(hash: KeyHash) -> Self {
+        match hash {
+            KeyHash::Murmur2 => Self::Murmur2,
+            KeyHash::Crc32 => Self::Crc32,
+            KeyHash::Fnv1a => Self::Fnv1a,
+        }
+    }
 }
 
 impl ProduceArgs {
@@ -175,11 +185,7 @@ impl ProduceArgs {
                 render::count(producer.partitions().unsigned_abs().into(), "partition");
             connection::note(&format!("created topic {} with {partitions}", self.topic));
         }
-        producer.set_partitioner(match self.partitioner {
-            None | Some(KeyHash::Murmur2) => Partitioner::Murmur2,
-            Some(KeyHash::Crc32) => Partitioner::Crc32,
-            Some(KeyHash::Fnv1a) => Partitioner::Fnv1a,
-        });
+        producer.set_partitioner(self.partitioner.map(Into::into).unwrap_or_default());
         let keys = KeySearch::new(client, self, producer.partitions());
         Ok((producer, keys))
     }

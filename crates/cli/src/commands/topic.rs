@@ -1,6 +1,7 @@
 //! `dlog topic`: create, list, describe, alter and delete topics of any Kafka cluster.
 
 pub(super) mod min_insync;
+mod redrive;
 mod restore;
 mod tiered;
 
@@ -113,6 +114,12 @@ enum TopicCommand {
     },
     /// Restore a deleted topic, or an earlier state of a topic, from object storage.
     Restore(restore::RestoreArgs),
+    /// Send dead letters back to the topics that they came from. This is a dry run unless you add --execute.
+    ///
+    /// Every group that consumes a source topic receives the records again. The topic TOPIC.redrive-history records
+    /// which dead letters were sent, so a later run skips them. The command recognises the headers of share groups,
+    /// Spring, Kafka Connect, Kafka Streams and Quarkus. It exits with 1 if a selected dead letter cannot be sent.
+    Redrive(Box<redrive::RedriveArgs>),
     /// Delete a topic's oldest records. This is a dry run unless you add --execute.
     #[command(alias = "trim-prefix")]
     DeleteRecords {
@@ -190,6 +197,7 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
             }
             TopicCommand::List(arguments) => list(&remote, &arguments).await?,
             TopicCommand::Restore(arguments) => return restore::run(&remote, arguments).await,
+            TopicCommand::Redrive(arguments) => return redrive::run(&remote, *arguments).await,
             TopicCommand::DeleteRecords {
                 topic,
                 before,

@@ -1,0 +1,185 @@
+//! Fetches records by offset, in pages of bounded size.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, Fetched};
+use dlog_storage::record::{Header, Record, RecordError, RecordRef};
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep};
+
+/// The size of a fetch. A larger first batch still arrives whole.
+const FETCH_BYTES: i32 = 128 << 10;
+
+/// A page ends with the record that reaches this size in memory.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The size limit of a decompressed batch, and of one record in memory.
+const MAX_BATCH_BYTES: usize = 32 << 20;
+
+/// The size limit of the pages that a [`Lookup`] keeps.
+const MAX_CACHED_BYTES: usize = 16 << 20;
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// All records in a range of offsets. They own their bytes, so that one record does not keep its batch in memory.
+pub(crate) struct Page {
+    pub(crate) offsets: Range<i64>,
+    pub(crate) records: Vec<Record>,
+    bytes: usize,
+}
+
+/// Fetches the page that starts at `offset`. Returns `None` if the offset is outside the log.
+pub(crate) async fn fetch(
+    client: &Client,
+    (topic, partition): (&str, i32),
+    offset: i64,
+    committed_only: bool,
+) -> Result<Option<Page>, ClientError> {
+    let wanted = [FetchAt {
+        partition,
+        offset,
+        max_bytes: FETCH_BYTES,
+    }];
+    let config = ConsumerConfig {
+        committed_only,
+        ..ConsumerConfig::default()
+    };
+    let deadline = Instant::now() + client.timeout();
+    loop {
+        let results = client.fetch_once(topic, &wanted, &config, client.timeout());
+        let Some(result) = results.await.pop() else {
+            return Ok(None);
+        };
+        let error = match result.map_err(unshared) {
+            Ok(fetched) if fetched.has_moved() => {
+                let damaged = |source| ClientError::Record {
+                    topic: topic.to_owned(),
+                    partition,
+                    offset,
+                    source,
+                };
+                return decode(&fetched, offset).map(Some).map_err(damaged);
+            }
+            Ok(_) => match client.current_throttle() {
+                Some(throttled) => throttled,
+                None if client.may_be_offloaded(topic, partition, offset).await => {
+                    ClientError::Refused {
+                        what: format!("fetch {topic}-{partition} from object storage"),
+                        code: ResponseError::RequestTimedOut.code(),
+                        message: None,
+                    }
+                }
+                None => return Ok(None),
+            },
+            Err(error) if error.response_error() == Some(ResponseError::OffsetOutOfRange) => {
+                return Ok(None);
+            }
+            Err(error) => error,
+        };
+        if !error.is_retriable() || Instant::now() >= deadline {
+            return Err(error);
+        }
+        sleep(RETRY_DELAY).await;
+        // The partition may have a new leader. The next attempt reports any error.
+        let _ = client.refresh(topic, false).await;
+    }
+}
+
+fn unshared(error: Arc<ClientError>) -> ClientError {
+    Arc::try_unwrap(error).unwrap_or_else(|error| ClientError::Usage(error.to_string()))
+}
+
+pub(crate) fn is_unknown_topic(error: &ClientError) -> bool {
+    error.response_error() == Some(ResponseError::UnknownTopicOrPartition)
+}
+
+fn decode(fetched: &Fetched, start: i64) -> Result<Page, RecordError> {
+    let mut page = Page {
+        offsets: start..fetched.next_offset(),
+        records: Vec::new(),
+        bytes: 0,
+    };
+    for batch in &fetched.batches {
+        if batch.header().is_control() {
+            continue;
+        }
+        for record in batch.section(MAX_BATCH_BYTES)?.refs() {
+            let record = record?;
+            if record.offset < start {
+                continue;
+            }
+            if page.bytes >= PAGE_BYTES {
+                page.offsets.end = record.offset;
+                return Ok(page);
+            }
+            let bytes = size_of::<Record>()
+                + record.encoded_bytes
+                + record.headers().count() * size_of::<Header>();
+            if bytes > MAX_BATCH_BYTES {
+                let bytes = bytes as u64;
+                return Err(RecordError::TooLarge { bytes });
+            }
+            page.bytes += bytes;
+            page.records.push(to_owned(&record));
+        }
+    }
+    Ok(page)
+}
+
+fn to_owned(record: &RecordRef<'_>) -> Record {
+    let headers = record.headers().map(|(key, value)| Header {
+        key: Bytes::copy_from_slice(key),
+        value: value.map(Bytes::copy_from_slice),
+    });
+    Record {
+        offset: record.offset,
+        timestamp_ms: record.timestamp_ms,
+        key: record.key.map(Bytes::copy_from_slice),
+        value: record.value.map(Bytes::copy_from_slice),
+        headers: headers.collect(),
+    }
+}
+
+/// Reads single records, and keeps the last page of each partition for the records that follow.
+#[derive(Default)]
+pub(crate) struct Lookup {
+    pages: HashMap<(String, i32), Page>,
+    cached_bytes: usize,
+}
+
+impl Lookup {
+    /// Returns `None` if the offset contains no record.
+    pub(crate) async fn record(
+        &mut self,
+        client: &Client,
+        (topic, partition): (&str, i32),
+        offset: i64,
+    ) -> Result<Option<Record>, ClientError> {
+        let key = (topic.to_owned(), partition);
+        let cached = self.pages.get(&key);
+        if let Some(page) = cached.filter(|it| it.offsets.contains(&offset)) {
+            return Ok(page.record(offset));
+        }
+        let Some(page) = fetch(client, (topic, partition), offset, false).await? else {
+            return Ok(None);
+        };
+        if self.cached_bytes > MAX_CACHED_BYTES {
+            *self = Self::default();
+        }
+        let record = page.record(offset);
+        self.cached_bytes += page.bytes;
+        self.cached_bytes -= self.pages.insert(key, page).map_or(0, |old| old.bytes);
+        Ok(record)
+    }
+}
+
+impl Page {
+    fn record(&self, offset: i64) -> Option<Record> {
+        let index = self.records.binary_search_by_key(&offset, |it| it.offset);
+        self.records.get(index.ok()?).cloned()
+    }
+}
