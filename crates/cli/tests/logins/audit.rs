@@ -11,10 +11,11 @@ use super::console::{Node, password, three_nodes, until};
 use super::*;
 
 /// Routes that change nothing, in spite of their method.
-const READING: [&str; 8] = [
+const READING: [&str; 9] = [
     "POST /mirror/cutover/plan",
     "POST /topics/{topic}/records/{partition}/{offset}/decoded",
     "POST /topics/{topic}/trim/plan",
+    "POST /topics/{topic}/redrive/plan",
     "POST /topics/{topic}/records/query",
     "POST /group/offsets/plan",
     "POST /acls/check",
@@ -76,8 +77,16 @@ impl<'a> Auditor<'a> {
         self.change("POST /topics", new).await;
         let grow = json!({ "partitions": { "expected": 1, "total": 2 } });
         self.change("PATCH /topics/{topic}", grow).await;
-        let records = json!({ "records": [{ "value": "one", "partition": 0 }] });
-        self.change("POST /topics/{topic}/records", records).await;
+        let headers = json!([{ "key": "dead-letter-topic", "value": "orders" }]);
+        let records = json!([{ "value": "one", "partition": 0, "headers": headers }]);
+        self.change(
+            "POST /topics/{topic}/records",
+            json!({ "records": records }),
+        )
+        .await;
+        let letters = json!([{ "partition": 0, "offset": 0 }]);
+        let redrive = json!({ "letters": letters, "ignores_history": true });
+        self.change("POST /topics/{topic}/redrive", redrive).await;
         let id = &node.read("/topics/orders").await["id"];
         let plan = json!({ "id": id, "cuts": [{ "partition": 0, "from": "0", "to": "1" }] });
         self.change("POST /topics/{topic}/trim", plan).await;

@@ -203,6 +203,8 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["post /topics/t/records/query", {}, ["read", ...TOPIC]],
   ["get /topics/t/records/0/0", undefined, ["read", ...TOPIC]],
   ["post /topics/t/records/0/0/decoded?part=record", {}, ["read", ...TOPIC]],
+  ["post /topics/t/redrive/plan", { letters: [] }, ["read", ...TOPIC], ["read", "--topic", "t.redrive-history"]],
+  ["post /topics/t/redrive", { letters: [], ignores_history: true }, ["read", ...TOPIC]],
   ["patch /topics/t", { partitions: { expected: 1, total: 2 } }, ["alter", ...TOPIC]],
   ["patch /topics/t", { settings: [{ name: "retention.ms", value: "1d" }] }, ["describe", ...TOPIC], ["alter_configs", ...TOPIC]],
   ["get /topics/t/density", undefined, ["describe", ...TOPIC]],

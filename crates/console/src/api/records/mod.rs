@@ -4,6 +4,7 @@
 //!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records. `likely` has the
 //!   partitions that a search for a key reads first. `text` finds text in bytes, `path` finds JSON fields, and `decimal` compares numbers.
 //! * `download`: one whole record. `produce`: new records. `holders` finds the partitions for their tombstones.
+//! * `redrive`: sends dead letters back to their source topics.
 //! * `decoding` and `encoding`: keys and values with schemas.
 //!
 //! Invariants: the server keeps no state between requests. A cursor covers only delivered records and records that did not match, so
@@ -22,6 +23,7 @@ mod path;
 pub(super) mod produce;
 pub(super) mod query;
 mod reading;
+pub(super) mod redrive;
 mod scan;
 mod shown;
 #[cfg(test)]

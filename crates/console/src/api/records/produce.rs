@@ -42,10 +42,20 @@ pub(in crate::api) struct NewRecords {
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-enum KeyHash {
+pub(super) enum KeyHash {
     Murmur2,
     Crc32,
     Fnv1a,
+}
+
+impl From<KeyHash> for Partitioner {
+    fn from(hash: KeyHash) -> Self {
+        match hash {
+            KeyHash::Murmur2 => Self::Murmur2,
+            KeyHash::Crc32 => Self::Crc32,
+            KeyHash::Fnv1a => Self::Fnv1a,
+        }
+    }
 }
 
 /// Key and value are text, hex, or null.
@@ -127,9 +137,7 @@ pub(in crate::api) async fn produce(
             Partitioner::Murmur2,
             place_tombstones(&caller, &name, &mut records).await?,
         ),
-        Some(KeyHash::Murmur2) => (Partitioner::Murmur2, None),
-        Some(KeyHash::Crc32) => (Partitioner::Crc32, None),
-        Some(KeyHash::Fnv1a) => (Partitioner::Fnv1a, None),
+        Some(hash) => (hash.into(), None),
     };
     let delivered = caller
         .change(|client| send(client, &name, partitioner, &records))

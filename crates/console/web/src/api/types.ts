@@ -473,6 +473,10 @@ export interface Leaving {
   replicas: number;
   total?: number | null;
 }
+export interface LetterPosition {
+  offset: Long;
+  partition: number;
+}
 export interface Login {
   password?: string | null;
   token?: string | null;
@@ -782,6 +786,29 @@ export interface RecordQuery {
   schemas?: PastedSchemas | null;
   until_ms?: Long | null;
   until_offset?: Long | null;
+}
+export interface RedriveFailure {
+  count: number;
+  reason: string;
+}
+export interface RedriveReport {
+  already_sent: number;
+  delay_removed: number;
+  failed: number;
+  failures: RedriveFailure[];
+  read_from_source: number;
+  sent: RedriveTarget[];
+  without_source: number;
+}
+export interface RedriveTarget {
+  count: number;
+  topic: string;
+}
+export interface RedriveRequest {
+  ignores_history?: boolean;
+  keeps_partition?: boolean;
+  letters: LetterPosition[];
+  partitioner?: KeyHash | null;
 }
 export interface Removal {
   replicas: number;

@@ -3,7 +3,6 @@
 import type { JSX } from "preact";
 import type { BlockingRecord, QueueSummary } from "../api/types";
 import { topicHref } from "../lib/address";
-import { QUEUE_PREFIX } from "../lib/dead-letters";
 import { counted, whole } from "../lib/format";
 import { Panel } from "../parts/layout";
 import { Flag, Name, Num, SettingValue } from "../parts/values";
@@ -24,7 +23,7 @@ function Dead({ group, queue }: { group: string; queue: QueueSummary }): JSX.Ele
           {" · "}
           <a
             class="underlined"
-            href={topicHref(topic, "records", { [`header.${QUEUE_PREFIX}group`]: group })}
+            href={topicHref(topic, "records", { "header.__dlq.errors.group": group })}
             title="Show this group's dead letters"
           >
             {records == null ? "dead letters" : counted(records, "dead letter")} in <Name of={topic} />
