@@ -119,7 +119,11 @@ fn the_exit_code_of_a_command_decides_the_outcome() {
     let configure = words("group config workers --set errors.deadletterqueue.topic.name=dlq.jobs");
     let warning = String::from_utf8(cli.output(&configure).unwrap().stderr).unwrap();
     assert!(warning.contains(create), "{warning}");
-    cli.run(&words(create)).unwrap();
+    cli.run(&words("topic create dlq.jobs")).unwrap();
+    let enable = "topic alter dlq.jobs --config errors.deadletterqueue.group.enable=true";
+    let warning = String::from_utf8(cli.output(&configure).unwrap().stderr).unwrap();
+    assert!(warning.contains(enable), "{warning}");
+    cli.run(&words(enable)).unwrap();
     let command = r#"job="$(cat)/$DLOG_JOB_DELIVERY_COUNT"; echo "$job"
         case $job in 3/1) exit 1;; 3/2) kill -9 $$;; 5/*) printf 'first\nno such photo\n\n' >&2; exit 65;; esac"#;
     let output = exec(&cli, command, "-n 12 --parallel 3").output().unwrap();
@@ -149,12 +153,20 @@ fn a_command_gets_the_record_as_data_and_a_missing_one_stops_the_worker() {
     let record = b"$(exit 1)';:`exit 1`\n";
     cli.run_with(&words("produce jobs -k : -H a=b"), record)
         .unwrap();
-    let output = exec(&cli, "./missing", "--parallel 1").output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        !output.status.success() && error.contains("cannot find"),
-        "{error}"
-    );
+    // Only the last command uses up an attempt.
+    for missing in [
+        "./missing",
+        "missing --flag",
+        "/etc/passwd",
+        "cat | ./missing",
+    ] {
+        let output = exec(&cli, missing, "--parallel 1").output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            !output.status.success() && error.contains("cannot find"),
+            "{error}"
+        );
+    }
     let command = "cat; echo; env | grep ^DLOG_JOB_ | grep -v TIMESTAMP | LC_ALL=C sort";
     let output = exec(&cli, command, "-n 1").output().unwrap();
     let expected = r#"`exit 1`

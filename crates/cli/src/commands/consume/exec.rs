@@ -3,6 +3,7 @@
 //! It fetches only as many records as it can start immediately, so no record waits here while another worker is idle.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use dlog_client::ShareConsumer;
@@ -14,22 +15,41 @@ use super::{ConsumeArgs, worker};
 use crate::commands::connection;
 use crate::commands::log::render;
 
+/// Signals within this time count as one. GNU `timeout` signals both its child and the process group.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// SIGINT and SIGTERM. A signal that arrives between two waits is not lost.
-struct StopSignals([Signal; 2]);
+struct StopSignals {
+    signals: [Signal; 2],
+    last_at: Option<Instant>,
+}
 
 impl StopSignals {
     fn new() -> Result<Self> {
-        Ok(Self([
+        let signals = [
             signal(SignalKind::interrupt())?,
             signal(SignalKind::terminate())?,
-        ]))
+        ];
+        Ok(Self {
+            signals,
+            last_at: None,
+        })
     }
 
     async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+        let [interrupt, terminate] = &mut self.signals;
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            if self
+                .last_at
+                .is_none_or(|it| it.elapsed() >= SIGNAL_INTERVAL)
+            {
+                self.last_at = Some(Instant::now());
+                return;
+            }
         }
     }
 }
@@ -40,6 +60,7 @@ pub(super) async fn run(arguments: &ConsumeArgs, group: &str, command: &str) -> 
     if command.trim().is_empty() {
         bail!("--exec is empty, which would accept all records without processing them");
     }
+    job::check_executable(command).await?;
     let mut signals = StopSignals::new()?;
     let (_, mut member) = tokio::select! {
         joined = worker::join(arguments, group) => joined?,

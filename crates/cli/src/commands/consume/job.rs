@@ -11,7 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dlog_client::{Acknowledgement, Delivery, RecordLock};
@@ -51,6 +51,28 @@ impl JobCommand {
             group: group.to_owned(),
         }
     }
+}
+
+/// Fails if a command without shell syntax cannot be executed. Otherwise each restart of a mistyped worker would use up delivery
+/// attempts of healthy jobs.
+pub(super) async fn check_executable(shell_command: &str) -> Result<()> {
+    let is_plain = |it: char| it.is_alphanumeric() || " ._-/,:+@".contains(it);
+    let name = shell_command.split(' ').find(|it| !it.is_empty());
+    let (Some(name), true) = (name, shell_command.chars().all(is_plain)) else {
+        return Ok(());
+    };
+    let script = r#"case $1 in */*) [ -f "$1" ] && [ -x "$1" ];; *) command -v -- "$1";; esac"#;
+    let mut shell = Command::new("/bin/sh");
+    if !shell
+        .args(["-c", script, "sh", name])
+        .output()
+        .await?
+        .status
+        .success()
+    {
+        bail!("the shell cannot find or execute {name}; no job was started");
+    }
+    Ok(())
 }
 
 /// Runs a job. An error means that no further job can run either.

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::Result;
 use clap::Args;
-use dlog_client::Client;
+use dlog_client::{Client, ConfigResource, Setting};
 use dlog_metadata::configs::group::queue::QueueValues;
 use kafka_protocol::ResponseError;
 use serde_json::json;
@@ -41,7 +41,7 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, arguments: ConfigA
     let changes: Vec<_> = sets.chain(resets).collect();
     if !changes.is_empty() {
         client.change_group_settings(group, &changes).await?;
-        warn_of_missing_dead_letter_topic(client, &changes).await;
+        warn_of_unusable_dead_letter_topic(client, &changes).await;
         if !arguments.all {
             return super::done(remote, "altered", group);
         }
@@ -65,8 +65,8 @@ pub(super) async fn run(remote: &RemoteArgs, client: &Client, arguments: ConfigA
     Ok(())
 }
 
-/// The broker accepts a dead-letter topic that does not exist yet, so a typing error would show only when a record fails.
-async fn warn_of_missing_dead_letter_topic(client: &Client, changes: &[(String, Option<String>)]) {
+/// The broker accepts a dead-letter topic that is missing or not enabled, so a mistake would show only when a record fails.
+async fn warn_of_unusable_dead_letter_topic(client: &Client, changes: &[(String, Option<String>)]) {
     let setting = QueueValues::errors_deadletterqueue_topic_name.name;
     let value = changes.iter().rfind(|it| it.0 == setting);
     let Some(topic) = value
@@ -76,12 +76,18 @@ async fn warn_of_missing_dead_letter_topic(client: &Client, changes: &[(String, 
     else {
         return;
     };
+    let (name, flag) = (shell::quoted(topic), "errors.deadletterqueue.group.enable");
+    let is_disabled = |it: &Setting| it.name == flag && it.value.as_deref() == Some("false");
     let error = client.refresh(topic, false).await.err();
     if error.and_then(|it| it.response_error()) == Some(ResponseError::UnknownTopicOrPartition) {
         connection::note(&format!(
-            "the dead-letter topic {topic} does not exist yet; create it with: dlog topic create {} --config \
-             errors.deadletterqueue.group.enable=true",
-            shell::quoted(topic)
+            "the dead-letter topic {topic} does not exist yet; create it with: dlog topic create {name} --config {flag}=true"
+        ));
+    } else if let Ok(settings) = client.settings(ConfigResource::Topic(topic)).await
+        && settings.iter().any(is_disabled)
+    {
+        connection::note(&format!(
+            "the topic {topic} does not accept dead letters yet; run: dlog topic alter {name} --config {flag}=true"
         ));
     }
 }
