@@ -12,6 +12,8 @@ const HISTORY: &str = "dlq.jobs.redrive-history";
 
 struct Site {
     cli: Cli,
+    /// The timestamp that `add_letters` uses, so that only the content distinguishes dead letters.
+    timestamp_ms: i64,
     _server: Server,
     _directory: TempDir,
 }
@@ -22,6 +24,7 @@ impl Site {
         let server = Server::start(directory.path()).unwrap();
         let site = Self {
             cli: Cli::new(server.kafka),
+            timestamp_ms: dlog_storage::system_time_ms(),
             _server: server,
             _directory: directory,
         };
@@ -46,7 +49,7 @@ impl Site {
             let partition = (number % partitions).to_string();
             let headers =
                 json!({"__connect.errors.topic": "jobs", "__connect.errors.partition": partition});
-            let letter = json!({"value": number.to_string(), "headers": headers});
+            let letter = json!({"value": number.to_string(), "headers": headers, "timestamp_ms": self.timestamp_ms});
             writeln!(lines, "{letter}").unwrap();
         }
         self.feed("produce dlq.jobs --input json", &lines);
@@ -95,10 +98,12 @@ fn rejected_jobs_return_once_and_filters_select_them() {
          nothing was sent: add --execute\n"
     );
     assert_eq!(site.run("topic list"), "dlq.jobs\njobs\n");
-    for filter in ["--group others", "--source mails", "--key z", "--until 0"] {
+    for filter in ["--group others", "--source mails", "--key z"] {
         let output = site.redrive(&format!("{filter} --execute"));
-        assert_eq!(output, "nothing to send\n", "{filter}");
+        let expected = "nothing to send\nskipped 4 dead letters: excluded by the filter\n";
+        assert_eq!(output, expected, "{filter}");
     }
+    assert_eq!(site.redrive("--until 0 --execute"), "nothing to send\n");
     for filter in ["--key c", "-H __dlq.errors.reason=red", "--contains een"] {
         let output = site.redrive(&format!("--group workers --source jobs {filter} --execute"));
         assert!(output.starts_with("sent 1 dead letter to jobs"), "{output}");
@@ -131,7 +136,7 @@ fn a_dead_letter_that_cannot_be_sent_does_not_block_the_others() {
     site.add_letters(3..5, 2);
     let output = site.failed_redrive();
     for expected in [
-        "sent 4 dead letters to jobs\nskipped 1 dead letter: no header specifies a source topic\n",
+        "sent 4 dead letters to jobs\nskipped 1 record: no header specifies a source topic\n",
         "offset 2): the topic jobs has no partition 2",
         "offset 3): produce to jobs-1",
         "offset 4): the topic mails does not exist",
@@ -177,22 +182,44 @@ fn killed_and_concurrent_runs_send_each_dead_letter_once() {
 }
 
 #[test]
-fn a_batch_without_a_recorded_result_is_not_sent_again() {
+fn a_batch_without_a_recorded_result_is_sent_again_only_to_a_recreated_topic() {
     let site = Site::new(2);
     site.add_letters(0..4, 2);
     site.redrive("--execute");
-    // The state that a run leaves if it is killed after sending.
     let claim = site.run(&format!("consume {HISTORY} --from beginning -n 1"));
-    site.run(&format!(
-        "topic delete-records {HISTORY} --before end --execute"
-    ));
-    site.feed(&format!("produce {HISTORY}"), &claim);
+    // Restores the state that a run leaves if it is killed after sending.
+    let reopen_claim = || {
+        site.run(&format!(
+            "topic delete-records {HISTORY} --before end --execute"
+        ));
+        site.feed(&format!("produce {HISTORY}"), &claim);
+    };
+    reopen_claim();
     site.add_letters(4..5, 2);
     assert_eq!(
         site.redrive("--from 3 --execute"),
         "sent 1 dead letter to jobs\nskipped 4 dead letters: already sent\n"
     );
     assert_eq!(site.numbers(), [0, 1, 2, 3, 4]);
+
+    reopen_claim();
+    site.run("topic delete jobs");
+    site.run("topic create jobs --partitions 1");
+    site.redrive("--partitioner java --execute");
+    assert_eq!(site.numbers(), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn an_unreadable_batch_stops_the_run_at_its_offset() {
+    let site = Site::new(1);
+    site.add_letters(0..2, 1);
+    let huge = "0".repeat(33 << 20);
+    site.feed("produce dlq.jobs -z zstd", &huge);
+    site.add_letters(2..3, 1);
+    let output = site.failed_redrive();
+    assert!(output.contains("dlq.jobs-0 at offset 2"), "{output}");
+    site.redrive("--from 3 --execute");
+    assert_eq!(site.numbers(), [0, 1, 2]);
 }
 
 #[test]
@@ -206,6 +233,12 @@ fn the_history_applies_only_to_the_dead_letters_that_it_lists() {
     site.redrive("--execute");
     assert_eq!(site.numbers(), [0, 0, 1]);
 
+    site.feed(
+        &format!("produce dlq.jobs -H dead-letter-topic={HISTORY}"),
+        "x\n",
+    );
+    let output = site.failed_redrive();
+    assert!(output.contains("is an internal topic"), "{output}");
     site.feed(&format!("produce {HISTORY}"), "other data\n");
     let output = site.failed_redrive();
     let expected = "offset 4 is not a history entry; --no-history";

@@ -5,17 +5,24 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crc32c::{crc32c, crc32c_append};
 use dlog_storage::record::Record;
 use serde::{Deserialize, Serialize};
 
-/// The identity of a dead letter, stored as `[partition, offset, timestamp]`. The timestamp distinguishes dead letters at the same
+/// The identity of a dead letter, stored as `[partition, offset, checksum]`. The checksum distinguishes dead letters at the same
 /// offset of a topic that was recreated or restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct LetterId(pub(crate) i32, pub(crate) i64, pub(crate) i64);
+pub(crate) struct LetterId(pub(crate) i32, pub(crate) i64, pub(crate) u32);
 
 impl LetterId {
     pub(crate) fn of(partition: i32, record: &Record) -> Self {
-        Self(partition, record.offset, record.timestamp_ms)
+        let headers = record.headers.iter();
+        let headers = headers.flat_map(|it| [Some(&it.key), it.value.as_ref()]);
+        let parts = [record.key.as_ref(), record.value.as_ref()];
+        let start = crc32c(&record.timestamp_ms.to_be_bytes());
+        let checksum = (parts.into_iter().chain(headers).flatten())
+            .fold(start, |checksum, bytes| crc32c_append(checksum, bytes));
+        Self(partition, record.offset, checksum)
     }
 }
 
@@ -23,11 +30,13 @@ impl LetterId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
     pub(crate) topic: String,
+    /// The producer id means nothing in a recreated topic, or in another cluster.
+    pub(crate) topic_id: String,
     /// The idempotent producer that sends the batch. Its id also identifies the claim.
     pub(crate) producer_id: i64,
     pub(crate) producer_epoch: i16,
     /// The dead letters in the order of sending, each with its partition in `topic`.
-    pub(crate) letters: Vec<(LetterId, i32)>,
+    pub(crate) dead_letters: Vec<(LetterId, i32)>,
 }
 
 /// The value of a record in the history topic, as JSON.
@@ -56,7 +65,7 @@ impl Claims {
     pub(crate) fn apply(&mut self, entry: Entry) {
         match entry {
             Entry::Claim(claim) => {
-                let ids = || claim.letters.iter().map(|(id, _)| *id);
+                let ids = || claim.dead_letters.iter().map(|(id, _)| *id);
                 let is_taken = |id| self.is_sent(id) || self.claimed.contains_key(&id);
                 if !ids().any(is_taken) && !self.open.contains_key(&claim.producer_id) {
                     self.claimed.extend(ids().map(|id| (id, claim.producer_id)));
@@ -68,7 +77,7 @@ impl Claims {
                 unsent,
             } => {
                 let claim = self.open.remove(&producer_id);
-                for (id, _) in claim.into_iter().flat_map(|it| it.letters) {
+                for (id, _) in claim.into_iter().flat_map(|it| it.dead_letters) {
                     self.claimed.remove(&id);
                     if !unsent.contains(&id) {
                         self.sent.insert(id);
@@ -101,11 +110,27 @@ mod tests {
         claims
     }
 
-    const FIRST: &str = r#"{"claim":{"topic":"t","producer_id":1,"producer_epoch":0,"letters":[[[0,0,9],3],[[0,1,9],3]]}}"#;
-    const SECOND: &str = r#"{"claim":{"topic":"t","producer_id":2,"producer_epoch":0,"letters":[[[0,1,9],3],[[0,2,9],3]]}}"#;
+    const FIRST: &str = r#"{"claim":{"topic":"t","topic_id":"i","producer_id":1,"producer_epoch":0,"dead_letters":[[[0,0,9],3],[[0,1,9],3]]}}"#;
+    const SECOND: &str = r#"{"claim":{"topic":"t","topic_id":"i","producer_id":2,"producer_epoch":0,"dead_letters":[[[0,1,9],3],[[0,2,9],3]]}}"#;
 
     fn owners(claims: &Claims) -> [Option<i64>; 3] {
         [0, 1, 2].map(|offset| Some(claims.claim_of(LetterId(0, offset, 9))?.producer_id))
+    }
+
+    #[test]
+    fn the_identity_depends_on_the_content() {
+        let id = |value: &'static str| {
+            let record = Record {
+                offset: 7,
+                timestamp_ms: 0,
+                key: None,
+                value: Some(value.into()),
+                headers: Vec::new(),
+            };
+            LetterId::of(1, &record)
+        };
+        assert_eq!(id("a"), LetterId(1, 7, crc32c(b"\0\0\0\0\0\0\0\0a")));
+        assert_ne!(id("a"), id("b"));
     }
 
     #[test]

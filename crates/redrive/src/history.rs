@@ -10,7 +10,7 @@ use crate::reader::{self, is_unknown_topic};
 use crate::{Error, Result};
 
 /// Appended to the name of the dead-letter topic, so that prefix ACLs cover both topics.
-const SUFFIX: &str = ".redrive-history";
+pub(crate) const SUFFIX: &str = ".redrive-history";
 
 /// How long a new topic may take to appear on all brokers.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,8 +109,10 @@ impl History {
 }
 
 async fn open_producer(client: &Client, topic: &str) -> Result<Producer, ClientError> {
-    let found = client.refresh(topic, false).await;
-    if found.is_err_and(|error| is_unknown_topic(&error)) {
+    if let Err(error) = client.await_topic(topic, false, Duration::ZERO).await {
+        if !is_unknown_topic(&error) {
+            return Err(error);
+        }
         // The history must outlive the dead letters, whatever their retention is.
         let settings = [
             ("cleanup.policy", "delete"),

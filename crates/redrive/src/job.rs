@@ -9,8 +9,17 @@ use dlog_client::{Client, ClientError};
 use dlog_storage::record::Record;
 
 use crate::claims::LetterId;
+use crate::history;
 use crate::reader::{Lookup, is_unknown_topic};
 use crate::source::{Source, is_failure_header};
+
+/// A dead letter must not be able to write to these, even if the user who redrives it can.
+const INTERNAL_TOPICS: [&str; 4] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "_schemas",
+];
 
 /// How a redriven record gets its partition.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,7 +83,7 @@ impl JobBuilder {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
-            originals: Lookup::default(),
+            originals: Lookup::committed(),
             partition_counts: HashMap::new(),
             delay_headers: HashMap::new(),
         }
@@ -100,12 +109,13 @@ impl JobBuilder {
                 .is_some_and(|it| it.as_bytes() == name)
         };
         let headers = &mut record.headers;
+        let has_delay_removed = headers.iter().any(|it| is_delay(&it.key));
         headers.retain(|it| !is_failure_header(&it.key) && !is_delay(&it.key));
         Ok(Job {
             letter,
             record,
             is_original,
-            has_delay_removed: delay_header.is_some(),
+            has_delay_removed,
         })
     }
 
@@ -130,7 +140,7 @@ impl JobBuilder {
         };
         if partition >= count {
             return Err(JobError::Unsendable(format!(
-                "the topic {} has no partition {partition}; choose the partition by the key",
+                "the topic {} has no partition {partition}; use a partitioner to choose one by the key",
                 source.topic
             )));
         }
@@ -138,6 +148,11 @@ impl JobBuilder {
     }
 
     async fn partition_count(&mut self, topic: &str) -> Result<i32, JobError> {
+        if topic.ends_with(history::SUFFIX) || INTERNAL_TOPICS.contains(&topic) {
+            return Err(JobError::Unsendable(format!(
+                "{topic} is an internal topic"
+            )));
+        }
         if !self.partition_counts.contains_key(topic) {
             let count = match self.client.await_topic(topic, false, Duration::ZERO).await {
                 Ok(info) => Some(i32::try_from(info.partitions.len()).unwrap_or(i32::MAX)),
@@ -169,11 +184,13 @@ impl JobBuilder {
             original = found.await?;
         }
         let Some(original) = original else {
-            return Err(no_copy(&format!("the original in {topic} was deleted")));
+            return Err(no_copy(&format!(
+                "the original in {topic} was deleted or is not committed"
+            )));
         };
         if Source::of(&original.headers).is_some_and(|it| lacks_copy(&original, &it)) {
             return Err(no_copy(&format!(
-                "neither does the original, which is also a dead letter; redrive {topic} instead"
+                "the original is also a dead letter without a copy; redrive {topic} instead"
             )));
         }
         Ok(original)

@@ -1,13 +1,13 @@
 //! Fetches records by offset, in pages of bounded size.
 
 use std::collections::HashMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, Fetched};
-use dlog_storage::record::{Header, Record, RecordError, RecordRef};
+use dlog_storage::record::{Batch, Header, Record, RecordError, RecordRef};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
@@ -55,15 +55,7 @@ pub(crate) async fn fetch(
             return Ok(None);
         };
         let error = match result.map_err(unshared) {
-            Ok(fetched) if fetched.has_moved() => {
-                let damaged = |source| ClientError::Record {
-                    topic: topic.to_owned(),
-                    partition,
-                    offset,
-                    source,
-                };
-                return decode(&fetched, offset).map(Some).map_err(damaged);
-            }
+            Ok(fetched) if fetched.has_moved() => return decode(topic, &fetched, offset).map(Some),
             Ok(_) => match client.current_throttle() {
                 Some(throttled) => throttled,
                 None if client.may_be_offloaded(topic, partition, offset).await => {
@@ -97,24 +89,51 @@ pub(crate) fn is_unknown_topic(error: &ClientError) -> bool {
     error.response_error() == Some(ResponseError::UnknownTopicOrPartition)
 }
 
-fn decode(fetched: &Fetched, start: i64) -> Result<Page, RecordError> {
+/// A batch that cannot be read ends the page before it. It is an error only for the page that starts in it.
+fn decode(topic: &str, fetched: &Fetched, start: i64) -> Result<Page, ClientError> {
     let mut page = Page {
         offsets: start..fetched.next_offset(),
         records: Vec::new(),
         bytes: 0,
     };
-    for batch in &fetched.batches {
-        if batch.header().is_control() {
-            continue;
+    for batch in fetched
+        .batches
+        .iter()
+        .filter(|it| !it.header().is_control())
+    {
+        let (base_offset, count) = (batch.header().base_offset, page.records.len());
+        match page.add(batch) {
+            Ok(ControlFlow::Continue(())) => {}
+            Ok(ControlFlow::Break(())) => break,
+            Err(_) if base_offset > start => {
+                page.records.truncate(count);
+                page.offsets.end = base_offset;
+                break;
+            }
+            Err(source) => {
+                return Err(ClientError::Record {
+                    topic: topic.to_owned(),
+                    partition: fetched.partition,
+                    offset: start,
+                    source,
+                });
+            }
         }
+    }
+    Ok(page)
+}
+
+impl Page {
+    /// Adds the records of a batch. Breaks when the page is full.
+    fn add(&mut self, batch: &Batch) -> Result<ControlFlow<()>, RecordError> {
         for record in batch.section(MAX_BATCH_BYTES)?.refs() {
             let record = record?;
-            if record.offset < start {
+            if record.offset < self.offsets.start {
                 continue;
             }
-            if page.bytes >= PAGE_BYTES {
-                page.offsets.end = record.offset;
-                return Ok(page);
+            if self.bytes >= PAGE_BYTES {
+                self.offsets.end = record.offset;
+                return Ok(ControlFlow::Break(()));
             }
             let bytes = size_of::<Record>()
                 + record.encoded_bytes
@@ -123,11 +142,16 @@ fn decode(fetched: &Fetched, start: i64) -> Result<Page, RecordError> {
                 let bytes = bytes as u64;
                 return Err(RecordError::TooLarge { bytes });
             }
-            page.bytes += bytes;
-            page.records.push(to_owned(&record));
+            self.bytes += bytes;
+            self.records.push(to_owned(&record));
         }
+        Ok(ControlFlow::Continue(()))
     }
-    Ok(page)
+
+    fn record(&self, offset: i64) -> Option<Record> {
+        let index = self.records.binary_search_by_key(&offset, |it| it.offset);
+        self.records.get(index.ok()?).cloned()
+    }
 }
 
 fn to_owned(record: &RecordRef<'_>) -> Record {
@@ -149,9 +173,18 @@ fn to_owned(record: &RecordRef<'_>) -> Record {
 pub(crate) struct Lookup {
     pages: HashMap<(String, i32), Page>,
     cached_bytes: usize,
+    committed_only: bool,
 }
 
 impl Lookup {
+    /// A lookup that does not find the records of open and aborted transactions.
+    pub(crate) fn committed() -> Self {
+        Self {
+            committed_only: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns `None` if the offset contains no record.
     pub(crate) async fn record(
         &mut self,
@@ -164,22 +197,17 @@ impl Lookup {
         if let Some(page) = cached.filter(|it| it.offsets.contains(&offset)) {
             return Ok(page.record(offset));
         }
-        let Some(page) = fetch(client, (topic, partition), offset, false).await? else {
+        let Some(page) = fetch(client, (topic, partition), offset, self.committed_only).await?
+        else {
             return Ok(None);
         };
         if self.cached_bytes > MAX_CACHED_BYTES {
-            *self = Self::default();
+            self.pages.clear();
+            self.cached_bytes = 0;
         }
         let record = page.record(offset);
         self.cached_bytes += page.bytes;
         self.cached_bytes -= self.pages.insert(key, page).map_or(0, |old| old.bytes);
         Ok(record)
-    }
-}
-
-impl Page {
-    fn record(&self, offset: i64) -> Option<Record> {
-        let index = self.records.binary_search_by_key(&offset, |it| it.offset);
-        self.records.get(index.ok()?).cloned()
     }
 }

@@ -10,7 +10,7 @@ use crate::job::Job;
 /// The number of different reasons that a report lists.
 const MAX_REASONS: usize = 20;
 
-/// Counts of the selected dead letters. In a dry run, `sent` contains those that would be sent.
+/// Counts of dead letters. In a dry run, `sent` contains those that would be sent.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
     /// By source topic.
@@ -19,6 +19,8 @@ pub struct Report {
     pub read_from_source: usize,
     /// The part of `sent` that lost an invalid delay header.
     pub delay_removed: usize,
+    /// Skipped, because they do not match the filter.
+    pub unmatched: usize,
     /// Skipped, because another run has sent them.
     pub already_sent: usize,
     /// Skipped, because no header specifies a source topic.
@@ -27,6 +29,9 @@ pub struct Report {
     pub failed: usize,
     /// The first reasons for `failed`.
     pub failures: Vec<Failure>,
+    /// After an error: the source topic and the size of a batch that may or may not have been written.
+    #[serde(skip)]
+    pub unconfirmed: Option<(String, usize)>,
 }
 
 /// Dead letters that cannot be sent for the same reason.

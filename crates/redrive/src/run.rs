@@ -2,10 +2,10 @@
 
 mod batch;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
-use dlog_client::{Client, Position};
+use dlog_client::{Client, ClientError, Position};
 use dlog_storage::record::Record;
 
 use crate::Result;
@@ -45,6 +45,8 @@ pub struct Redrive {
     pending: BTreeMap<String, Vec<(Job, i32)>>,
     pending_jobs: usize,
     pending_bytes: usize,
+    /// The dead letters in the batches of other runs that this run has completed. They are already in the report.
+    resumed: HashSet<LetterId>,
     report: Report,
 }
 
@@ -67,6 +69,7 @@ impl Redrive {
             pending: BTreeMap::new(),
             pending_jobs: 0,
             pending_bytes: 0,
+            resumed: HashSet::new(),
             report: Report::default(),
         })
     }
@@ -83,7 +86,12 @@ impl Redrive {
     pub async fn send_range(&mut self, partition: i32, mut offsets: Range<i64>) -> Result<()> {
         while !offsets.is_empty() {
             let page = reader::fetch(&self.client, (&self.topic, partition), offsets.start, true);
-            let Some(page) = page.await? else {
+            let page = page.await;
+            if matches!(page, Err(ClientError::Record { .. })) {
+                // Otherwise the dead letters before an unreadable batch could never be sent.
+                self.flush().await?;
+            }
+            let Some(page) = page? else {
                 // Either retention has deleted the offset, or compaction has removed the rest of the log.
                 let (client, partitions) = (&self.client, [partition]);
                 let starts = client.offsets(&self.topic, &partitions, Position::Beginning, false);
@@ -116,7 +124,7 @@ impl Redrive {
             } else {
                 let reason = "the dead letter was deleted".to_owned();
                 self.report
-                    .add_failure(LetterId(partition, offset, -1), reason);
+                    .add_failure(LetterId(partition, offset, 0), reason);
             }
         }
         self.flush().await
@@ -126,11 +134,15 @@ impl Redrive {
     async fn add(&mut self, partition: i32, record: Record) -> Result<()> {
         let (filter, letter) = (&self.options.filter, LetterId::of(partition, &record));
         let source = Source::of(&record.headers);
+        if self.resumed.contains(&letter) {
+            return Ok(());
+        }
         if !filter.matches_headers(&record.headers, source.as_ref()) {
+            self.report.unmatched += 1;
             return Ok(());
         }
         let Some(source) = source else {
-            self.report.without_source += usize::from(filter.matches_content(&record));
+            self.report.without_source += 1;
             return Ok(());
         };
         let is_sent = (self.history.as_ref()).is_some_and(|it| it.claims().is_sent(letter));
@@ -139,7 +151,10 @@ impl Redrive {
             return Ok(());
         }
         let job = match self.builder.build(letter, record, &source).await {
-            Ok(job) if !filter.matches_content(&job.record) => return Ok(()),
+            Ok(job) if !filter.matches_content(&job.record) => {
+                self.report.unmatched += 1;
+                return Ok(());
+            }
             Ok(_) if is_sent => {
                 self.report.already_sent += 1;
                 return Ok(());

@@ -118,7 +118,7 @@ enum TopicCommand {
     ///
     /// Every group that consumes a source topic receives the records again. The topic TOPIC.redrive-history records
     /// which dead letters were sent, so a later run skips them. The command recognises the headers of share groups,
-    /// Spring, Kafka Connect, Kafka Streams and Quarkus. It exits with 1 if a selected dead letter cannot be sent.
+    /// Spring, Kafka Connect, Kafka Streams and Quarkus. With --execute, it exits with 1 if a dead letter cannot be sent.
     Redrive(Box<redrive::RedriveArgs>),
     /// Delete a topic's oldest records. This is a dry run unless you add --execute.
     #[command(alias = "trim-prefix")]

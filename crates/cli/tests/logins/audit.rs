@@ -85,7 +85,7 @@ impl<'a> Auditor<'a> {
         )
         .await;
         let letters = json!([{ "partition": 0, "offset": 0 }]);
-        let redrive = json!({ "letters": letters, "ignores_history": true });
+        let redrive = json!({ "dead_letters": letters, "ignores_history": true });
         self.change("POST /topics/{topic}/redrive", redrive).await;
         let id = &node.read("/topics/orders").await["id"];
         let plan = json!({ "id": id, "cuts": [{ "partition": 0, "from": "0", "to": "1" }] });

@@ -87,7 +87,7 @@ test("letters go back without their headers, and those without a copy take the o
   await button(page, "Select all 5").click();
   await button(page, "Send 5 to…").click();
   const dialog = page.getByRole("dialog");
-  await shows(dialog, /3 records to mails.*1 record without a copy.*1 record with a wrong delay.*All other groups/s);
+  await shows(dialog, /3 records to mails.*1 record without a copy.*invalid delay header: 1 record.*All other groups/s);
   await shows(dialog, /original in mails was deleted.*specify no partition and offset/s);
   await check(page, "queue-send-back");
   await button(page, "Send").click();

@@ -31,6 +31,7 @@ impl Redrive {
         mut jobs: Vec<(Job, i32)>,
     ) -> Result<()> {
         while let Some(history) = &self.history {
+            jobs.retain(|(job, _)| !self.resumed.contains(&job.letter));
             let (claims, count) = (history.claims(), jobs.len());
             jobs.retain(|(job, _)| !claims.is_sent(job.letter));
             self.report.already_sent += count - jobs.len();
@@ -38,47 +39,44 @@ impl Redrive {
                 return Ok(());
             }
             let open = jobs.iter().find_map(|(job, _)| claims.claim_of(job.letter));
-            let deliveries = match open.cloned() {
-                Some(claim) => self.resume(&claim).await?,
-                None => self.claim_and_send(topic, &jobs).await?,
-            };
-            jobs.retain(|(job, _)| !deliveries.contains_key(&job.letter));
+            if let Some(claim) = open.cloned() {
+                self.resume(&claim).await?;
+            } else if self.claim_and_send(topic, &jobs).await? {
+                return Ok(());
+            }
         }
         let producer = open_producer(&self.client, topic, None).await?;
         self.deliver(producer, topic, &jobs).await.map(drop)
     }
 
-    /// Sends nothing if another run has claimed one of the jobs first.
-    async fn claim_and_send(
-        &mut self,
-        topic: &str,
-        jobs: &[(Job, i32)],
-    ) -> Result<HashMap<LetterId, Delivery>> {
+    /// Returns `false`, and sends nothing, if another run has claimed one of the jobs first.
+    async fn claim_and_send(&mut self, topic: &str, jobs: &[(Job, i32)]) -> Result<bool> {
         let producer = open_producer(&self.client, topic, None).await?;
         let identity = producer.identity().ok_or_else(|| ClientError::Incomplete {
             what: "the producer id".to_owned(),
         })?;
         let claim = Claim {
             topic: topic.to_owned(),
+            topic_id: self.client.topic(topic).await?.id.to_string(),
             producer_id: identity.id,
             producer_epoch: identity.epoch,
-            letters: jobs.iter().map(|(job, at)| (job.letter, *at)).collect(),
+            dead_letters: jobs.iter().map(|(job, at)| (job.letter, *at)).collect(),
         };
         let (Some(history), Some((first, _))) = (&mut self.history, jobs.first()) else {
-            return Ok(HashMap::new());
+            return Ok(false);
         };
         history.append(&Entry::Claim(claim.clone())).await?;
         if history.claims().claim_of(first.letter) != Some(&claim) {
-            return Ok(HashMap::new());
+            return Ok(false);
         }
         let deliveries = self.deliver(producer, topic, jobs).await?;
         self.close(&claim, &deliveries).await?;
-        Ok(deliveries)
+        Ok(true)
     }
 
     /// Sends the batch of another run again, under that run's producer id. If the batch cannot be rebuilt, its sequence numbers
     /// would belong to other records, so the claim is closed as unsent instead.
-    async fn resume(&mut self, claim: &Claim) -> Result<HashMap<LetterId, Delivery>> {
+    async fn resume(&mut self, claim: &Claim) -> Result<()> {
         let mut deliveries = HashMap::new();
         if let Some(jobs) = self.rebuild(claim).await? {
             let resumption = Resumption {
@@ -94,14 +92,14 @@ impl Redrive {
             let producer = open_producer(&self.client, &claim.topic, Some(&resumption)).await?;
             deliveries = self.deliver(producer, &claim.topic, &jobs).await?;
         }
-        self.close(claim, &deliveries).await?;
-        Ok(deliveries)
+        self.resumed.extend(deliveries.keys());
+        self.close(claim, &deliveries).await
     }
 
-    /// Reads the jobs of a claim again. Returns `None` if one of them is no longer available.
+    /// Reads the jobs of a claim again. Returns `None` if one of them, or the topic, is no longer available.
     async fn rebuild(&mut self, claim: &Claim) -> Result<Option<Vec<(Job, i32)>>> {
         let (mut letters, mut jobs, mut bytes) = (Lookup::default(), Vec::new(), 0);
-        for &(id @ LetterId(partition, offset, _), target) in &claim.letters {
+        for &(id @ LetterId(partition, offset, _), target) in &claim.dead_letters {
             // No run writes such a claim, and it must not exhaust the memory.
             if bytes >= super::MAX_PENDING_BYTES {
                 return Ok(None);
@@ -123,7 +121,8 @@ impl Redrive {
                 Err(JobError::Client(error)) => return Err(error.into()),
             }
         }
-        Ok(Some(jobs))
+        let topic = self.client.topic(&claim.topic).await?;
+        Ok((topic.id.to_string() == claim.topic_id).then_some(jobs))
     }
 
     /// Sends jobs, and adds them to the report.
@@ -133,7 +132,9 @@ impl Redrive {
         topic: &str,
         jobs: &[(Job, i32)],
     ) -> Result<HashMap<LetterId, Delivery>> {
+        self.report.unconfirmed = Some((topic.to_owned(), jobs.len()));
         let deliveries = produce(producer, jobs).await?;
+        self.report.unconfirmed = None;
         for (job, _) in jobs {
             match deliveries.get(&job.letter) {
                 Some(Delivery::Written) => self.report.add_sent(topic, job),
@@ -153,7 +154,7 @@ impl Redrive {
     ) -> Result<()> {
         let is_unsent =
             |id: &LetterId| matches!(deliveries.get(id), None | Some(Delivery::Rejected(_)));
-        let ids = claim.letters.iter().map(|(id, _)| *id);
+        let ids = claim.dead_letters.iter().map(|(id, _)| *id);
         let result = Entry::Result {
             producer_id: claim.producer_id,
             unsent: ids.filter(is_unsent).collect::<HashSet<_>>(),

@@ -36,7 +36,7 @@ pub(super) struct RedriveArgs {
     /// Only records whose value contains this text.
     #[arg(long, value_name = "TEXT")]
     contains: Option<String>,
-    /// Only dead letters with a header whose value contains this text, such as __dlq.errors.reason=timeout; may be
+    /// Only dead letters with a header whose value contains this text, such as __dlq.errors.message=rejected; may be
     /// repeated.
     #[arg(short = 'H', long = "header", value_parser = key_value, value_name = "NAME=TEXT")]
     headers: Vec<(String, String)>,
@@ -80,14 +80,14 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
         ignores_history: arguments.no_history,
     };
     let opened = Redrive::open(client, topic, options).await;
-    let mut redrive = opened.map_err(explain)?;
+    let mut redrive = opened.map_err(|error| explain(error, true))?;
     let sending = async {
         for (partition, offsets) in ranges {
             redrive.send_range(partition, offsets).await?;
         }
         Ok(())
     };
-    let result = sending.await.map_err(explain);
+    let result = sending.await.map_err(|error| explain(error, false));
     let report = redrive.report();
     if remote.json {
         let mut object = json!(report);
@@ -125,17 +125,18 @@ async fn selected_offsets(
     Ok(ends.into_iter().filter_map(range).collect())
 }
 
-/// Keeps the client's error as the cause, because it decides the exit code.
-fn explain(error: Error) -> anyhow::Error {
-    let message = error.to_string();
+/// Keeps the client's error as the cause, because it decides the exit code. `--no-history` is suggested only if `is_opening`,
+/// because later it would duplicate the records of this run.
+fn explain(error: Error, is_opening: bool) -> anyhow::Error {
+    let mut message = error.to_string();
     match error {
         Error::Client(source) => source.into(),
-        Error::History { source, .. } if source.is_retriable() => {
+        Error::History { source, .. } => {
+            if is_opening && !source.is_retriable() {
+                message += "; --no-history sends dead letters without checking for duplicates";
+            }
             anyhow::Error::from(source).context(message)
         }
-        Error::History { source, .. } => anyhow::Error::from(source).context(format!(
-            "{message}; --no-history sends dead letters without checking for duplicates"
-        )),
     }
 }
 
@@ -160,12 +161,18 @@ fn print(report: &Report, execute: bool) -> io::Result<()> {
             lines.push(format!("  including {count} {what}"));
         }
     }
-    for (count, reason) in [
-        (report.already_sent, "already sent"),
-        (report.without_source, "no header specifies a source topic"),
+    for (count, noun, reason) in [
+        (report.unmatched, "dead letter", "excluded by the filter"),
+        (report.already_sent, "dead letter", "already sent"),
+        (
+            report.without_source,
+            "record",
+            "no header specifies a source topic",
+        ),
     ] {
         if count > 0 {
-            lines.push(format!("skipped {}: {reason}", letters(count)));
+            let skipped = render::count(count as u64, noun);
+            lines.push(format!("skipped {skipped}: {reason}"));
         }
     }
     lines.extend(report.failures.iter().map(|it| {

@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct RedriveRequest {
     /// At most 2,000 dead letters.
-    letters: Vec<LetterPosition>,
+    dead_letters: Vec<DeadLetterPosition>,
     /// Chooses each record's partition by its key. By default, a record returns to its original partition.
     partitioner: Option<KeyHash>,
     /// Uses the partition number of the dead letter instead.
@@ -42,7 +42,7 @@ pub(in crate::api) struct RedriveRequest {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-struct LetterPosition {
+struct DeadLetterPosition {
     partition: i32,
     offset: Long,
 }
@@ -102,17 +102,19 @@ pub(in crate::api) async fn execute(
     Body(request): Body<RedriveRequest>,
 ) -> Result<Json<RedriveReport>> {
     caller.check_quota(Quota::Produce)?;
-    let count = request.letters.len();
-    let (report, result) = run(&caller, topic.clone(), request, false).await?;
-    for (target, sent) in &report.sent {
-        caller.log_records(target, *sent, &Ok(()));
-    }
-    if result.is_err() {
-        // The targets of an interrupted batch are not in the report.
-        let unreported = count.saturating_sub(report.sent.values().sum());
-        caller.log_records(&topic, unreported, &result);
-    }
-    result.map(|()| Json(report.into()))
+    let sending = async move {
+        let (report, result) = run(&caller, topic, request, false).await?;
+        for (target, count) in &report.sent {
+            caller.log_records(target, *count, &Ok(()));
+        }
+        if let Some((target, count)) = &report.unconfirmed {
+            let unknown = Err::<(), _>(ApiError::uncertain("the batch was interrupted"));
+            caller.log_records(target, *count, &unknown);
+        }
+        result.map(|()| Json(report.into()))
+    };
+    // The redrive continues if the client disconnects, so the audit log needs a task that does too.
+    tokio::spawn(sending).await.map_err(ApiError::uncertain)?
 }
 
 /// The inner error is that of a redrive that has started, and may have sent records.
@@ -169,7 +171,7 @@ fn api_error(error: &Error, is_dry_run: bool) -> ApiError {
 
 fn timeout_error(is_dry_run: bool) -> ApiError {
     let message = format!(
-        "the redrive did not finish within {TIMEOUT:?}: select fewer dead letters, or use dlog topic redrive"
+        "the redrive did not finish within {TIMEOUT:?}: the selection or the history may be too large; dlog topic redrive has no time limit"
     );
     if is_dry_run {
         ApiError::unavailable(message)
@@ -180,8 +182,8 @@ fn timeout_error(is_dry_run: bool) -> ApiError {
 
 impl RedriveRequest {
     fn positions(&self, partition_count: usize) -> Result<BTreeSet<(i32, i64)>> {
-        check_count("dead letters", self.letters.len(), MAX_LETTERS)?;
-        let position = |&LetterPosition { partition, offset }| {
+        check_count("dead letters", self.dead_letters.len(), MAX_LETTERS)?;
+        let position = |&DeadLetterPosition { partition, offset }| {
             if usize::try_from(partition).is_ok_and(|it| it < partition_count) && offset.0 >= 0 {
                 return Ok((partition, offset.0));
             }
@@ -190,7 +192,7 @@ impl RedriveRequest {
                 offset.0
             )))
         };
-        self.letters.iter().map(position).collect()
+        self.dead_letters.iter().map(position).collect()
     }
 
     fn placement(&self) -> Result<Placement> {
@@ -199,7 +201,7 @@ impl RedriveRequest {
             (None, true) => Ok(Placement::SameNumber),
             (Some(hash), false) => Ok(Placement::Key(hash.into())),
             (Some(_), true) => Err(ApiError::invalid(
-                "partitioner and keeps_partition exclude each other",
+                "partitioner and keeps_partition are mutually exclusive",
             )),
         }
     }

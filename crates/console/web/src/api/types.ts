@@ -276,6 +276,10 @@ export interface CutoverPlan {
   refusals: string[];
   topic_count: number;
 }
+export interface DeadLetterPosition {
+  offset: Long;
+  partition: number;
+}
 export interface DecodedDownload {
   schemas?: PastedSchemas | null;
 }
@@ -472,10 +476,6 @@ export interface Leaving {
   node: number;
   replicas: number;
   total?: number | null;
-}
-export interface LetterPosition {
-  offset: Long;
-  partition: number;
 }
 export interface Login {
   password?: string | null;
@@ -805,9 +805,9 @@ export interface RedriveTarget {
   topic: string;
 }
 export interface RedriveRequest {
+  dead_letters: DeadLetterPosition[];
   ignores_history?: boolean;
   keeps_partition?: boolean;
-  letters: LetterPosition[];
   partitioner?: KeyHash | null;
 }
 export interface Removal {

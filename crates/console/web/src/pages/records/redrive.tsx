@@ -7,12 +7,12 @@ import { counted, listed, sentence } from "../../lib/format";
 import type { Change } from "../../parts/dialog";
 import { Warning } from "../../parts/layout";
 
-/** The node gives up earlier. */
+/** Longer than the node's 25 s timeout. */
 const PLAN_TIMEOUT_MS = 30_000;
 /** The topics that the report of a success lists. */
 const MAX_LISTED_TOPICS = 5;
 
-type Options = Omit<RedriveRequest, "letters">;
+type Options = Omit<RedriveRequest, "dead_letters">;
 
 export interface Plan {
   report: RedriveReport;
@@ -21,7 +21,7 @@ export interface Plan {
 }
 
 function requestOf(records: ShownRecord[], options: Options): RedriveRequest {
-  return { letters: records.map(({ partition, offset }) => ({ partition, offset })), ...options };
+  return { dead_letters: records.map(({ partition, offset }) => ({ partition, offset })), ...options };
 }
 
 function readPlan(topic: string, body: RedriveRequest, signal?: AbortSignal): Promise<RedriveReport> {
@@ -60,7 +60,8 @@ export function redrive(topic: string, records: ShownRecord[], options: Options,
     },
     isMade: async () => {
       if (options.ignores_history) throw new Error("Only the history shows whether dead letters were sent.");
-      return (await readPlan(topic, body)).sent.length === 0;
+      const { sent, already_sent } = await readPlan(topic, body);
+      return sent.length === 0 && already_sent > 0;
     },
     done: () => {
       onDone();
@@ -84,9 +85,7 @@ export function PlanSummary({ report, historyFailure }: Plan): JSX.Element {
         {read_from_source > 0 && (
           <p class="dim">Read from the source offset: {counted(read_from_source, "record")} without a copy.</p>
         )}
-        {delay_removed > 0 && (
-          <p class="dim">Sent without the delay header: {counted(delay_removed, "record")} with a wrong delay.</p>
-        )}
+        {delay_removed > 0 && <p class="dim">Sent without the invalid delay header: {counted(delay_removed, "record")}.</p>}
         {already_sent > 0 && <p class="dim">Already sent: {counted(already_sent, "dead letter")}.</p>}
       </div>
       {sent.length > 0 && <Warning>All other groups that read the source topic will read these records again.</Warning>}
@@ -101,7 +100,8 @@ export function PlanSummary({ report, historyFailure }: Plan): JSX.Element {
       {unlisted > 0 && <Warning>This leaves out {counted(unlisted, "other dead letter")}.</Warning>}
       {historyFailure && (
         <Warning>
-          Some of these dead letters may have been sent before. <bdi>{sentence(historyFailure.message)}</bdi>
+          You can send these dead letters only if you ignore the history, which can duplicate them.{" "}
+          <bdi>{sentence(historyFailure.message)}</bdi>
         </Warning>
       )}
     </>

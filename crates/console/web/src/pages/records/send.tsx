@@ -42,24 +42,31 @@ export function SendDialog(props: Props): JSX.Element {
   const progress = useMemo((): Progress => ({ sent: new Set(), stop: closed.signal }), []);
   const { data, failure } = useOnce(() => planRedrive(props.topic, props.records, closed.signal), []);
   const title = `Send ${counted(props.records.length, "record")}`;
-  if (data) return <SendForm {...props} title={title} plan={data} progress={progress} />;
+  const [isSkipped, setIsSkipped] = useState(false);
+  if (data || isSkipped) return <SendForm {...props} title={title} plan={isSkipped ? undefined : data} progress={progress} />;
   return (
     <Dialog title={title} onClose={props.onClose}>
       <div>{failure ? <Failed action="Cannot read the headers" failure={failure} /> : "Reading the headers…"}</div>
+      <footer>
+        <button type="button" onClick={() => setIsSkipped(true)}>
+          Skip, and copy to a topic
+        </button>
+      </footer>
     </Dialog>
   );
 }
 
 interface FormProps extends Props {
   title: string;
-  plan: Plan;
+  /** Without a plan, records can only be copied. */
+  plan?: Plan;
   progress: Progress;
 }
 
 function SendForm({ topic, records, title, plan, progress, onDone, onClose }: FormProps): JSX.Element {
-  const hasSources = plan.report.without_source < records.length;
+  const hasSources = plan !== undefined && plan.report.without_source < records.length;
   const [way, setWay] = useState<"back" | "topic">(hasSources ? "back" : "topic");
-  const [ignoresHistory, setIgnoresHistory] = useState(Boolean(plan.historyFailure));
+  const [ignoresHistory, setIgnoresHistory] = useState(false);
   // The form shows the progress after each attempt.
   const [sentCount, setSentCount] = useState(0);
   const finish = (targets: string[]): void => {
@@ -68,7 +75,7 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
   };
   const prepare = (given: (name: string) => string): Change => {
     const placement = given("partition");
-    if (way === "back") {
+    if (way === "back" && plan) {
       const partitioner = placement === "key" ? "murmur2" : hashOf(placement);
       const options = { partitioner, keeps_partition: placement === "same", ignores_history: ignoresHistory };
       return redrive(topic, records, options, () => finish(plan.report.sent.map((it) => it.topic)));
@@ -91,7 +98,7 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
           <Pick label="Target" options={WAYS} value={way} onPick={setWay} />
         </div>
       )}
-      {way === "back" ? (
+      {way === "back" && plan ? (
         <>
           <PlanSummary {...plan} />
           <label class="row">
