@@ -2,10 +2,11 @@
 //!
 //! * `letters`: the same questions about dead letters to Apache Kafka and to this server.
 //! * `order`: `workers` of three clients on three nodes, with kills. `judge` checks their `history`.
-//! * `slow`: slow and crashing jobs, with six kinds of workers.
+//! * `slow`: slow and crashing jobs, with six kinds of workers. `close`: workers that close after one poll.
 //! * `targets`: the speed, traffic and memory of queues, as ratios.
 //! * `peers`: plain queues beside Kafka's share groups and the quorum queues of `rabbitmq`.
 
+mod close;
 mod figures;
 mod history;
 mod judge;
@@ -88,6 +89,7 @@ pub fn run(steps: &mut Steps, options: &QueuesOptions) {
             order::run(bench, client, seed).map(passed)
         });
     }
+    step("slow", "close", &|bench| close::run(bench).map(passed));
     for (name, load) in slow::Load::ALL {
         step("slow", name, &|bench| {
             slow::run(bench, load, seed).map(passed)
