@@ -188,6 +188,14 @@ impl ShareConsumer {
         self.membership.leave().await;
     }
 
+    /// Leaves the group without ending the sessions. Their connections close when the last [`RecordLock`] is dropped, and the
+    /// leaders then treat unacknowledged records as those of a crashed member.
+    #[doc(hidden)]
+    pub async fn abandon(self) {
+        drop((self.fetches, self.leaders));
+        self.membership.leave().await;
+    }
+
     async fn refresh(&mut self) -> Result<()> {
         for topic in &self.member.config.topics {
             match self.member.client.refresh(topic, false).await {

@@ -4,6 +4,7 @@
 //! at most `max_jobs`. So no job waits in this server while another worker is idle.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use dlog_client::{
     Acknowledgement, Client, ClientError, Deliveries, RecordLock, ShareConsumer,
@@ -32,6 +33,8 @@ use crate::v1::{Heartbeat, Job, JobResult, ReceiveRequest, ReceiveResponse, Rece
 const MAX_JOBS: usize = 1000;
 /// Size limit of the records in one fetch from a leader, in bytes.
 const MAX_FETCH_BYTES: i32 = 4 << 20;
+/// A silent client gets no more jobs this long before its first lock expires. It exceeds the wait of an open fetch.
+const SILENCE_MARGIN: Duration = Duration::from_secs(1);
 
 type Responses = mpsc::Sender<Result<ReceiveResponse, Status>>;
 
@@ -111,9 +114,16 @@ async fn serve(
         ending: 0,
         phase: Phase::Receiving,
         heartbeat_at: Instant::now(),
+        unresponsive_at: None,
     };
     let served = stop.run_until_cancelled(worker.run(requests)).await;
-    worker.member.close().await;
+    // A cancelled stream looks like a closed one, so unfinished jobs are the only sign of a crash.
+    if served.is_some() && !worker.held.is_empty() {
+        drop((worker.held, worker.results));
+        worker.member.abandon().await;
+    } else {
+        worker.member.close().await;
+    }
     served.unwrap_or_else(|| Err(stopping()))
 }
 
@@ -140,6 +150,9 @@ struct Worker<'a> {
     ending: usize,
     phase: Phase,
     heartbeat_at: Instant,
+    /// The time from which a client that holds jobs and sends nothing gets no more. A frozen client would otherwise receive its
+    /// expired jobs again until they are dead letters.
+    unresponsive_at: Option<Instant>,
 }
 
 impl Worker<'_> {
@@ -152,6 +165,7 @@ impl Worker<'_> {
                     .await?;
             }
             let wanted = match self.phase {
+                _ if self.unresponsive_at.is_some_and(|it| it <= Instant::now()) => 0,
                 Phase::Receiving => self.max_jobs.saturating_sub(self.held.len() + self.ending),
                 _ => 0,
             };
@@ -166,7 +180,10 @@ impl Worker<'_> {
                     self.send(ResponseKind::Result(result)).await?;
                 }
                 request = requests.message(), if reads => match request.map_err(unreadable)? {
-                    Some(request) => self.handle(request).await?,
+                    Some(request) => {
+                        self.handle(request).await?;
+                        self.unresponsive_at = self.held.values().next().map(silence_limit);
+                    }
                     None => self.phase = Phase::Closed,
                 },
                 () = self.responses.closed() => break,
@@ -198,6 +215,7 @@ impl Worker<'_> {
                 delivery_count: delivery.delivery_count.into(),
                 lock_duration_ms: i32::try_from(lock.duration().as_millis()).unwrap_or(i32::MAX),
             };
+            self.unresponsive_at.get_or_insert(silence_limit(&lock));
             self.held.insert(job.id, lock);
             self.send(ResponseKind::Job(job)).await?;
         }
@@ -257,4 +275,9 @@ impl Worker<'_> {
         self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
         sent.map_err(|_| Status::cancelled("the client disconnected"))
     }
+}
+
+/// The time at which a client that holds this lock counts as unresponsive, unless it sends a message.
+fn silence_limit(lock: &RecordLock) -> Instant {
+    Instant::now() + lock.duration() - SILENCE_MARGIN.min(lock.duration() / 2)
 }

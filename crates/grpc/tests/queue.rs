@@ -222,3 +222,31 @@ async fn a_broken_stream_returns_its_jobs_and_an_invalid_start_is_refused() {
         assert_eq!(worker.next().await.unwrap_err().code(), code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_jobs_of_a_broken_stream_wait_for_their_backoff() {
+    let node = with_jobs(1, &[("dlog.share.retry.backoff.ms", "2000")]).await;
+    let mut crashing = Worker::start(&node, "jobs", "workers", 1).await;
+    crashing.job().await;
+    let crashed_at = std::time::Instant::now();
+    drop(crashing);
+    let mut other = Worker::start(&node, "jobs", "workers", 1).await;
+    assert_eq!(attempt(&other.job().await), (0, 2));
+    assert!(crashed_at.elapsed().as_millis() >= 1_990);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_is_silent_for_a_lock_duration_gets_no_jobs_until_it_sends_a_message() {
+    let node = with_jobs(1, &[("share.record.lock.duration.ms", "2000")]).await;
+    let mut frozen = Worker::start(&node, "jobs", "workers", 4).await;
+    let job = frozen.job().await;
+    let redelivery = tokio::time::timeout(std::time::Duration::from_secs(3), frozen.job());
+    assert!(redelivery.await.is_err());
+    frozen.send(accept(&job));
+    let again = loop {
+        if let Response::Job(job) = frozen.next().await.unwrap() {
+            break job;
+        }
+    };
+    assert_eq!(attempt(&again), (0, 2));
+}
