@@ -105,6 +105,13 @@ impl ShareSessions {
         self.sessions.is_empty()
     }
 
+    /// The sessions of a group, each with its partitions.
+    #[doc(hidden)]
+    pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&SessionKey, &[TopicPartition])> {
+        let sessions = self.sessions.iter().filter(move |it| *it.0.group == *group);
+        sessions.map(|(key, session)| (key, &session.order[..]))
+    }
+
     /// Handles a ShareFetch: begins, continues or ends a session. `acknowledges` says that the request has
     /// acknowledgements.
     ///

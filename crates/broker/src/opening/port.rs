@@ -387,10 +387,11 @@ impl PeerPort {
                 }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
-            (PeerRequest::HasReadyRecords(group), Some(_)) => PeerAnswer::HasReadyRecords(
+            (PeerRequest::MembersWithRecords(group), Some(_)) => PeerAnswer::MembersWithRecords(
                 self.state
                     .get()
-                    .is_some_and(|state| share::other_leaders::has_records_here(state, &group)),
+                    .map(|state| share::other_leaders::members_with_records(state, &group))
+                    .unwrap_or_default(),
             ),
             (PeerRequest::ReserveWorker(reservation), Some(_)) => PeerAnswer::WorkerIsFree(
                 self.state

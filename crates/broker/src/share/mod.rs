@@ -222,6 +222,10 @@ impl ShareGroups {
 
     /// A connection is closed, and with it its session.
     pub fn disconnected(&self, state: &Arc<CoordinatorState>, connection: u64) {
+        // The member has not failed. The next leader delivers its records again, without counting this attempt.
+        if state.stopping.is_cancelled() {
+            return;
+        }
         self.end_and_release(state, true, |sessions| sessions.disconnected(connection));
     }
 

@@ -1,11 +1,13 @@
 //! One worker with two leaders: node 0 leads the topic `a`, and node 1 the topic `b`.
 
+use std::time::{Duration, Instant};
+
 use kafka_protocol::messages::{ApiVersionsRequest, GroupId, ShareGroupHeartbeatRequest};
 
 use super::{GROUP_RESOURCE, NOTHING, next, take};
 use crate::common::nodes::Nodes;
 use crate::common::{self, batch, topic_name};
-use crate::share_groups::{ACCEPT, FULL_FETCHES, GROUP, Member};
+use crate::share_groups::{ACCEPT, FULL_FETCHES, GROUP, Member, RELEASE};
 
 const TOPICS: [&str; 2] = ["a", "b"];
 
@@ -50,6 +52,13 @@ async fn session(nodes: &Nodes, at: usize) -> Member {
     Member::join(server, "w", topic).await
 }
 
+async fn identify_as_librdkafka(member: &mut Member) {
+    let software = ApiVersionsRequest::default()
+        .with_client_software_name("librdkafka".into())
+        .with_client_software_version("2".into());
+    assert_eq!(member.client.call(3, &software).await.error_code, 0);
+}
+
 async fn produce(nodes: &Nodes, at: usize) {
     let mut client = nodes.client(at).await;
     assert_eq!(
@@ -89,15 +98,46 @@ async fn an_isolated_attempt_excludes_the_records_of_other_leaders() {
 async fn librdkafka_does_not_wait_at_one_leader_while_another_has_records() {
     let nodes = start().await;
     let (mut a, mut b) = (session(&nodes, 0).await, session(&nodes, 1).await);
-    let software = ApiVersionsRequest::default()
-        .with_client_software_name("librdkafka".into())
-        .with_client_software_version("2".into());
-    assert_eq!(a.client.call(3, &software).await.error_code, 0);
+    identify_as_librdkafka(&mut a).await;
     assert_eq!(take(&mut b, 0).await, NOTHING);
     let waiting = a.send(300_000, 1, &[]).await;
     produce(&nodes, 1).await;
     assert!(a.receive(waiting).await.acquired_records.is_empty());
     assert_eq!(take(&mut a, 300_000).await, NOTHING);
     produce(&nodes, 0).await;
+    assert_eq!(next(&mut a).await, [0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_does_not_end_early_for_records_that_its_member_cannot_get() {
+    let nodes = start().await;
+    let mut a = session(&nodes, 0).await;
+    identify_as_librdkafka(&mut a).await;
+    let topic = nodes.node(1).broker.state().image().topic("b").unwrap().id;
+    let mut other = Member::join(nodes.node(1), "other", topic).await;
+    assert_eq!(take(&mut other, 0).await, NOTHING);
+    produce(&nodes, 1).await;
+    for _ in 0..2 {
+        let began = Instant::now();
+        assert_eq!(take(&mut a, 600).await, NOTHING);
+        assert!(began.elapsed() >= Duration::from_millis(600));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_leader_does_not_use_up_the_attempts_of_its_workers() {
+    let mut nodes = start().await;
+    let mut a = session(&nodes, 0).await;
+    produce(&nodes, 0).await;
+    assert_eq!(next(&mut a).await, [0]);
+    assert_eq!(a.says(&[(0, 0, RELEASE)]).await, 0);
+    for _ in 0..2 {
+        assert_eq!(next(&mut a).await, [0]);
+        nodes.node(0).broker.shutdown().await.unwrap();
+        let dir = nodes.kill(0);
+        nodes.revive(0, dir).await;
+        common::until("the leader", || nodes.leads(0, "a")).await;
+        a = session(&nodes, 0).await;
+    }
     assert_eq!(next(&mut a).await, [0]);
 }

@@ -245,7 +245,7 @@ async fn fetch(
         }
         let mut wake_at = deadline;
         if fetches_from_one_of_several_leaders(ctx, request) {
-            if other_leaders::have_records(&ctx.state, &key.group, &waiting) {
+            if other_leaders::have_records(&ctx.state, key, &waiting) {
                 deadline = deadline.min(began + WAIT_BEFORE_NEXT_LEADER);
             }
             wake_at = deadline.min(began + other_leaders::RESPONSE_LIFETIME);
@@ -278,7 +278,7 @@ fn should_move_on(
     let partitions = partitions.iter().map(|(of, _)| *of);
     are_known
         && fetches_from_one_of_several_leaders(ctx, request)
-        && other_leaders::are_the_only_source(&ctx.state, &key.group, partitions)
+        && other_leaders::are_the_only_source(&ctx.state, key, partitions)
 }
 
 fn mode_of(request: &ShareFetchRequest) -> AcquireMode {

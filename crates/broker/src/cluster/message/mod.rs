@@ -126,8 +126,8 @@ pub enum PeerRequest {
     ResumeLetters(Vec<(String, Uuid, i32)>),
     /// Keep these share-partitions loaded if they have unfinished records.
     MonitorQueues(Vec<QueuePosition>),
-    /// Check whether members of this share group could fetch records from the asked node.
-    HasReadyRecords(std::sync::Arc<str>),
+    /// List the members of this share group that could fetch records from the asked node.
+    MembersWithRecords(std::sync::Arc<str>),
     /// Stop or resume deliveries to a member of a share group.
     ReserveWorker(WorkerReservation),
     /// Vote in the elections of these leaderless partitions.
@@ -241,8 +241,8 @@ pub enum PeerAnswer {
     Mirror(mirror::MirrorAnswer),
     /// The answer to `Vitals`.
     Vitals(Box<vitals::Vitals>),
-    /// The response to `HasReadyRecords`.
-    HasReadyRecords(bool),
+    /// The response to `MembersWithRecords`.
+    MembersWithRecords(Vec<std::sync::Arc<str>>),
     /// The response to `ReserveWorker`: whether the member holds no record of the asked node, and will get none.
     WorkerIsFree(bool),
     /// The response to `Votes`.

@@ -4,8 +4,8 @@
 //! and waits until they report that the worker holds none of their records. If two nodes want the same worker, the one with the
 //! lower id wins, unless the other one has already delivered its record.
 //!
-//! A reservation is a lease that its owner renews. The wait for the worker and the isolated attempt each pause other deliveries for
-//! at most one lock duration, because a worker that renews its locks may hold records for hours.
+//! A reservation is a lease that its owner renews. It lasts for as long as the worker renews its locks, because a long job needs the
+//! same protection as a short one.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,9 @@ enum Phase {
 /// The reservations of one worker.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// The phase of this node's reservation, and the start of its time limit.
-    own: Option<(Phase, i64)>,
+    /// The phase of this node's reservation.
+    own: Option<Phase>,
+    last_fetch_ms: i64,
     /// The nodes that have reserved the worker, with the ends of their leases.
     others: BTreeMap<i32, i64>,
     no_reservation_before_ms: i64,
@@ -62,19 +63,18 @@ impl Isolation {
     /// Decides on a fetch. The caller must call [`Self::end_fetch`] when it has acquired the records.
     pub(super) fn begin_fetch(&mut self, facts: Facts) -> Permission {
         self.acquiring += 1;
+        self.last_fetch_ms = facts.now_ms;
         if self.is_reserved_by_others(facts.now_ms) {
             return Permission::Nothing;
         }
         self.update(facts);
         let may_reserve = facts.now_ms >= self.no_reservation_before_ms;
         if self.own.is_none() && facts.is_attempt_waiting && may_reserve {
-            self.own = Some((Phase::Draining, facts.now_ms));
+            self.own = Some(Phase::Draining);
         }
         match self.own {
             None => Permission::Ordinary,
-            Some((Phase::Delivered, _)) => Permission::Nothing,
-            Some((Phase::Confirmed, _)) if !facts.holds_records => Permission::Isolated,
-            Some((_, since_ms)) if facts.now_ms - since_ms >= facts.lock_ms => Permission::Isolated,
+            Some(Phase::Confirmed) if !facts.holds_records => Permission::Isolated,
             Some(_) => Permission::Nothing,
         }
     }
@@ -82,7 +82,7 @@ impl Isolation {
     pub(super) fn end_fetch(&mut self, permission: Permission, has_records: bool, now_ms: i64) {
         self.acquiring -= 1;
         if permission == Permission::Isolated {
-            self.own = has_records.then_some((Phase::Delivered, now_ms));
+            self.own = has_records.then_some(Phase::Delivered);
             if !has_records {
                 self.no_reservation_before_ms = now_ms + RETRY_PAUSE_MS;
             }
@@ -92,13 +92,11 @@ impl Isolation {
     /// Ends the reservation of this node if it is no longer needed.
     fn update(&mut self, facts: Facts) {
         self.own = match self.own {
-            Some((Phase::Delivered, since_ms)) if facts.holds_records => {
-                self.own.filter(|_| facts.now_ms - since_ms < facts.lock_ms)
-            }
+            Some(Phase::Delivered) if facts.holds_records => self.own,
             _ if !facts.is_attempt_waiting => None,
-            Some((Phase::Delivered, _)) => Some((Phase::Confirmed, facts.now_ms)),
             // The worker does not fetch from this node.
-            Some((_, since_ms)) if facts.now_ms - since_ms >= 2 * facts.lock_ms => None,
+            _ if facts.now_ms - self.last_fetch_ms >= 2 * facts.lock_ms => None,
+            Some(Phase::Delivered) => Some(Phase::Confirmed),
             own => own,
         };
     }
@@ -116,13 +114,13 @@ impl Isolation {
     }
 
     pub(super) fn is_draining(&self) -> bool {
-        matches!(self.own, Some((Phase::Draining, _)))
+        self.own == Some(Phase::Draining)
     }
 
     /// All other nodes have granted the reservation, and the worker holds none of their records.
     pub(super) fn confirm(&mut self) {
-        if let Some((phase @ Phase::Draining, _)) = &mut self.own {
-            *phase = Phase::Confirmed;
+        if self.is_draining() {
+            self.own = Some(Phase::Confirmed);
         }
     }
 
@@ -133,7 +131,7 @@ impl Isolation {
     /// Handles the request of another node. Returns whether this node delivers nothing from now on.
     pub(super) fn grant(&mut self, node: i32, own_node: i32, now_ms: i64) -> bool {
         let is_refused = match self.own {
-            Some((Phase::Delivered, _)) => true,
+            Some(Phase::Delivered) => true,
             Some(_) => own_node < node || self.acquiring > 0,
             None => false,
         };
@@ -147,6 +145,12 @@ impl Isolation {
 
     pub(super) fn release(&mut self, node: i32) {
         self.others.remove(&node);
+    }
+
+    /// Whether a reservation keeps this node from delivering any record to the worker.
+    pub(super) fn is_paused(&mut self, now_ms: i64) -> bool {
+        matches!(self.own, Some(Phase::Draining | Phase::Delivered))
+            || self.is_reserved_by_others(now_ms)
     }
 
     pub(super) fn is_reserved_by_others(&mut self, now_ms: i64) -> bool {
@@ -263,19 +267,35 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_renews_its_locks_pauses_for_at_most_two_lock_durations() {
+    fn a_long_job_is_isolated_for_as_long_as_its_worker_renews_locks() {
         let mut leader = Leader::default();
         assert_eq!(leader.fetch(0), Permission::Ordinary);
-        leader.waiting_attempts = 1;
-        let times_ms = [0, LOCK_MS - 1, LOCK_MS, 2 * LOCK_MS - 1, 2 * LOCK_MS];
-        let expected = [
-            Permission::Nothing,
-            Permission::Nothing,
-            Permission::Isolated,
-            Permission::Nothing,
-            Permission::Ordinary,
-        ];
-        assert_eq!(times_ms.map(|it| leader.fetch(it)), expected);
+        leader.waiting_attempts = 2;
+        let mut times_ms = (0..).map(|it| it * LOCK_MS);
+        for _ in 0..2 {
+            for now_ms in times_ms.by_ref().take(5) {
+                assert_eq!(leader.fetch(now_ms), Permission::Nothing);
+                assert!(leader.isolation.keeps_reservation(leader.facts(now_ms)));
+                leader.isolation.confirm();
+            }
+            (leader.ordinary_records, leader.holds_isolated) = (0, false);
+            assert_eq!(leader.fetch(times_ms.next().unwrap()), Permission::Isolated);
+        }
+    }
+
+    #[test]
+    fn a_reservation_ends_if_the_worker_stops_fetching_from_this_node() {
+        let mut leader = Leader {
+            waiting_attempts: 1,
+            ..Leader::default()
+        };
+        assert_eq!(leader.fetch(0), Permission::Nothing);
+        assert!(leader.isolation.keeps_reservation(leader.facts(LOCK_MS)));
+        assert!(
+            !leader
+                .isolation
+                .keeps_reservation(leader.facts(2 * LOCK_MS))
+        );
     }
 
     #[test]

@@ -46,6 +46,12 @@ impl Workers {
         self.0.lock().get(key).cloned()
     }
 
+    /// Whether an isolated attempt keeps this node from delivering records to a member.
+    pub(super) fn is_paused(&self, key: &SessionKey, now_ms: i64) -> bool {
+        self.get(key)
+            .is_some_and(|it| it.state.lock().isolation.is_paused(now_ms))
+    }
+
     /// Forgets the speed of a member whose session has ended, and ends its reservation by this node.
     pub(super) fn end_session(&self, key: &SessionKey) {
         if let Some(worker) = self.get(key) {
