@@ -148,11 +148,21 @@ pub enum Fault {
     EarlierReleaseTrusted,
     /// A compacted segment is repaired with batches from a replica that has not compacted them.
     CompactedSegmentRepaired,
+    /// The fetches of a worker ignore its speed.
+    UnlimitedShareFetch,
+    /// A member that leaves its group loses its locks before its last acknowledgements arrive.
+    LeaveReleasesRecords,
+    /// A leader delivers an isolated last attempt without reserving the worker on the other nodes.
+    UnreservedLastAttempt,
+    /// A worker that fetches from one leader at a time waits there, although another leader has records.
+    WaitAtIdleLeader,
+    /// A heartbeat drops the partitions that its group asks it to initialize again.
+    DroppedInitialization,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 71] = [
+    pub const ALL: [Self; 76] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -224,6 +234,11 @@ impl Fault {
         Self::UnloweredDurableEnd,
         Self::EarlierReleaseTrusted,
         Self::CompactedSegmentRepaired,
+        Self::UnlimitedShareFetch,
+        Self::LeaveReleasesRecords,
+        Self::UnreservedLastAttempt,
+        Self::WaitAtIdleLeader,
+        Self::DroppedInitialization,
     ];
 }
 

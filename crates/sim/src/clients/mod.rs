@@ -21,6 +21,7 @@ mod scan;
 pub mod secure;
 mod share;
 mod share_member;
+mod share_session;
 mod streams_member;
 pub mod tiered;
 mod transaction;

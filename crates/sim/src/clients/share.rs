@@ -11,7 +11,8 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::Shared;
-use super::share_member::{ACCEPT, Member, RELEASE, RecordId, configure};
+use super::share_member::{Member, configure};
+use super::share_session::{ACCEPT, RELEASE, RecordId, Session};
 use crate::Feature;
 
 /// A share group and its topic.
@@ -87,10 +88,10 @@ pub async fn share(shared: Arc<Shared>, group: Arc<ShareGroup>) {
 async fn run_once(shared: &Shared, group: &ShareGroup) -> Result<(), ClientError> {
     let mut member = Member::new(shared, group.name, group.topic).await?;
     loop {
-        let got = if member.prepare(shared).await? {
-            fetch(&mut member, group).await?
-        } else {
-            Vec::new()
+        let mut session = member.prepare(shared).await?;
+        let got = match &mut session {
+            Some(session) => fetch(session, group).await?,
+            None => Vec::new(),
         };
         shared.pause(20).await;
         let kind = || {
@@ -101,8 +102,10 @@ async fn run_once(shared: &Shared, group: &ShareGroup) -> Result<(), ClientError
             }
         };
         let acknowledgements = Vec::from_iter(got.into_iter().map(|at| (at, kind())));
-        if !acknowledgements.is_empty() {
-            acknowledge(&mut member, group, &acknowledgements).await?;
+        if let Some(session) = session
+            && !acknowledgements.is_empty()
+        {
+            acknowledge(session, group, &acknowledgements).await?;
             shared.ledger.lock().meet(group.topic, Feature::ShareGroups);
         }
         if shared.below(100) == 0 || (shared.is_over() && acknowledgements.is_empty()) {
@@ -111,9 +114,9 @@ async fn run_once(shared: &Shared, group: &ShareGroup) -> Result<(), ClientError
     }
 }
 
-async fn fetch(member: &mut Member, group: &ShareGroup) -> Result<Vec<RecordId>, ClientError> {
-    let done = group.acceptances(member.topic).confirmed.clone();
-    let got = Vec::from_iter(member.fetch().await?.into_iter().map(|it| it.at));
+async fn fetch(session: &mut Session, group: &ShareGroup) -> Result<Vec<RecordId>, ClientError> {
+    let done = group.acceptances(session.topic).confirmed.clone();
+    let got = Vec::from_iter(session.fetch().await?.into_iter().map(|it| it.at));
     for at in &got {
         assert!(
             !done.contains(at),
@@ -125,15 +128,15 @@ async fn fetch(member: &mut Member, group: &ShareGroup) -> Result<Vec<RecordId>,
 }
 
 async fn acknowledge(
-    member: &mut Member,
+    session: &mut Session,
     group: &ShareGroup,
     acknowledgements: &[(RecordId, i8)],
 ) -> Result<(), ClientError> {
     let accepted = acknowledgements.iter().filter(|(_, kind)| *kind == ACCEPT);
     let accepted: Vec<RecordId> = accepted.map(|(at, _)| *at).collect();
-    group.acceptances(member.topic).accepted.extend(&accepted);
-    let refused = member.acknowledge(acknowledgements).await?;
+    group.acceptances(session.topic).accepted.extend(&accepted);
+    let refused = session.acknowledge(acknowledgements).await?;
     let confirmed = accepted.iter().filter(|(at, _)| !refused.contains(at));
-    group.acceptances(member.topic).confirmed.extend(confirmed);
+    group.acceptances(session.topic).confirmed.extend(confirmed);
     Ok(())
 }

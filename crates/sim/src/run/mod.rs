@@ -16,6 +16,7 @@ mod power_cycle;
 mod progress;
 mod sick;
 mod silent_loss;
+mod slow_jobs;
 mod store;
 mod tiered;
 mod work;
@@ -165,6 +166,11 @@ impl World {
             self.move_here()?;
         }
         self.create_topics()?;
+        // Before the work, the slow jobs are the first users of share groups in a new cluster.
+        let are_slow_jobs_first = self.has(Feature::Queues) && self.random.chance(50);
+        if are_slow_jobs_first {
+            self.run_slow_jobs()?;
+        }
         let work = self.begin_work()?;
         self.suffer(work_ms)?;
         // Half of the losses come in the middle of the faults.
@@ -178,6 +184,9 @@ impl World {
                 self.suffer(work_ms / 2)?;
             }
             self.finish_work(work).context("in the new cluster")?;
+        }
+        if self.has(Feature::Queues) && !are_slow_jobs_first {
+            self.run_slow_jobs()?;
         }
         self.expect_no_damage_report()?;
         // The next phase creates a topic with one replica, which could not be repaired.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use dlog_security::acl::{Operation, Resource};
 use dlog_share::{AcquireMode, Acquired, FetchStep, SessionError, SessionKey};
 use dlog_storage::SliceBytes;
+use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
@@ -263,7 +264,8 @@ async fn fetch(
 fn fetches_from_one_of_several_leaders(ctx: &Context, request: &ShareFetchRequest) -> bool {
     let is_sequential = mode_of(request) == AcquireMode::RecordLimit
         || ctx.connection.uses_software(&SEQUENTIAL_CLIENTS);
-    is_sequential && ctx.state.image().brokers().nth(1).is_some()
+    let has_several_nodes = || ctx.state.image().brokers().nth(1).is_some();
+    is_sequential && has_several_nodes() && !is_planted(Fault::WaitAtIdleLeader)
 }
 
 /// Whether only other leaders have records for such a member. An empty response needs no round trip to the controller.

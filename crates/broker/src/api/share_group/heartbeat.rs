@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use dlog_groups::{Assignment, GroupError, Refused, Reply, ShareHeartbeat, ShareHeartbeatAnswer};
 use dlog_security::acl::Operation;
+use dlog_share::SessionKey;
+use dlog_storage::planted::{Fault, is_planted};
 use kafka_protocol::messages::share_group_heartbeat_response::{
     Assignment as GivenAssignment, TopicPartitions,
 };
@@ -64,6 +66,11 @@ async fn heartbeat(
     let shard = shard_of(&ctx.state, &request.group_id).await?;
     let heartbeat = ask(ctx, &shard, request_of(ctx, request)).await?;
     // Leaving releases no record: the member's last acknowledgements may arrive later. The end of its session releases the rest.
+    if is_planted(Fault::LeaveReleasesRecords) && request.member_epoch < 0 {
+        let (group, member) = (request.group_id.as_str().into(), id.as_str().into());
+        let key = SessionKey { group, member };
+        ctx.state.share.end_session(&ctx.state, &key);
+    }
     if heartbeat.to_initialize.parts.is_empty() {
         return Ok(heartbeat);
     }
@@ -73,7 +80,9 @@ async fn heartbeat(
     let mut again = request_of(ctx, request);
     again.member_epoch = heartbeat.member_epoch;
     let mut newest = match ask(ctx, &shard, again).await {
-        Ok(newer) if newer.to_initialize.parts.is_empty() => {
+        Ok(newer)
+            if newer.to_initialize.parts.is_empty() || is_planted(Fault::DroppedInitialization) =>
+        {
             return Ok(with_earlier_assignment(newer, heartbeat));
         }
         Ok(newer) => {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_share::{AcquireMode, SessionKey};
+use dlog_storage::planted::{Fault, is_planted};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -157,6 +158,7 @@ impl Worker {
             (Permission::Nothing, ..) => FetchLimit::exactly(0),
             (Permission::Isolated, ..) => FetchLimit::exactly(1),
             (_, None, _) => FetchLimit::NONE,
+            _ if is_planted(Fault::UnlimitedShareFetch) => FetchLimit::NONE,
             // Such a member fetches only for work that it starts immediately, so its other records do not delay these.
             (_, Some(rules), AcquireMode::RecordLimit) => state.pace.limit(rules.lock_ms),
             (_, Some(rules), _) => state.pace.limit(rules.lock_ms).minus(holdings.held),

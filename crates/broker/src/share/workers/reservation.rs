@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_share::SessionKey;
+use dlog_storage::planted::{Fault, is_planted};
 
 use super::{Holdings, Worker};
 use crate::cluster::message::WorkerReservation;
@@ -50,7 +51,7 @@ fn keeps_reservation(node: &CoordinatorState, worker: &Worker) -> bool {
 
 /// Sends one round of requests, and waits until the next one is due.
 async fn renew(node: &CoordinatorState, worker: &Worker) {
-    let is_free = send(node, &worker.key, true).await;
+    let is_free = is_planted(Fault::UnreservedLastAttempt) || send(node, &worker.key, true).await;
     let interval = {
         let isolation = &mut worker.state.lock().isolation;
         if is_free && isolation.is_draining() {

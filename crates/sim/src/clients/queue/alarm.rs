@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use dlog_client::{ClientError, Producer, ProducerConfig};
 
-use crate::clients::share_member::{Member, RELEASE, configure};
+use crate::clients::share_member::{Member, configure};
+use crate::clients::share_session::RELEASE;
 use crate::clients::{Shared, keyed, numbered};
 
 /// The name of the topic and of the group.
@@ -36,14 +37,14 @@ async fn release_one_of_two(shared: &Shared) -> Result<(), ClientError> {
     .await?;
     let (mut member, mut released_ms) = (Member::new(shared, NAME, NAME).await?, None);
     loop {
-        if !member.prepare(shared).await? {
+        let Some(session) = member.prepare(shared).await? else {
             shared.pause(100).await;
             continue;
-        }
-        match (member.fetch().await?.first(), released_ms) {
+        };
+        match (session.fetch().await?.first(), released_ms) {
             (Some(_), Some(_)) => return member.leave().await,
             (Some(got), None) => {
-                if !member.acknowledge(&[(got.at, RELEASE)]).await?.is_empty() {
+                if !session.acknowledge(&[(got.at, RELEASE)]).await?.is_empty() {
                     return Ok(());
                 }
                 released_ms = Some(shared.now_ms());

@@ -12,7 +12,7 @@ use dlog_storage::record::Record;
 use super::Queue;
 use super::seen::{Seen, due_of};
 use crate::clients::Shared;
-use crate::clients::share_member::RecordId;
+use crate::clients::share_session::RecordId;
 use crate::ledger::{Committed, Fate, Ledger};
 
 /// The most records in a batch of the simulation. A window of whole batches may be that much larger.
@@ -43,16 +43,21 @@ fn source_of(letter: &Record) -> RecordId {
     parsed.expect("a dead letter names its record")
 }
 
-impl Queue {
-    fn lettered(&self, ledger: &Ledger) -> BTreeSet<RecordId> {
-        records_of(ledger, &self.target).map(source_of).collect()
-    }
+/// The records that have a dead letter in this topic.
+pub(super) fn dead_lettered(ledger: &Ledger, topic: &str) -> BTreeSet<RecordId> {
+    records_of(ledger, topic).map(source_of).collect()
+}
 
+impl Queue {
     /// Whether each record that must still exist was accepted or has a letter.
     pub(super) async fn is_done(&self, shared: &Shared) -> Result<bool, ClientError> {
         let topic = shared.connect().await.refresh(self.topic, false).await?.id;
         let (ledger, seen) = (shared.ledger.lock(), self.seen(topic));
-        let ends = [&seen.accepted, &seen.excused, &self.lettered(&ledger)];
+        let ends = [
+            &seen.accepted,
+            &seen.excused,
+            &dead_lettered(&ledger, &self.target),
+        ];
         let partitions = ledger.partitions().filter(|(id, ..)| id.topic == topic);
         let mut all = partitions.flat_map(|(id, _, known)| {
             self.required(known)
@@ -65,7 +70,7 @@ impl Queue {
 
     /// Forgets the knowledge that a recovery makes wrong. `lost` is the ledger of the lost cluster.
     pub fn note_recovery(&self, lost: &Ledger) {
-        let (lettered, mut lives) = (self.lettered(lost), self.seen.lock());
+        let (lettered, mut lives) = (dead_lettered(lost, &self.target), self.seen.lock());
         for (id, ..) in lost
             .partitions()
             .filter(|(_, topic, _)| topic.name == self.topic)
@@ -80,7 +85,7 @@ impl Queue {
     /// Checks the deliveries, the letters and the stored state. The members have ended.
     pub async fn check(self: Arc<Self>, shared: Arc<Shared>) {
         let (ledger, name) = (shared.ledger.lock(), self.name);
-        let lettered = self.lettered(&ledger);
+        let lettered = dead_lettered(&ledger, &self.target);
         for (id, _, known) in ledger
             .partitions()
             .filter(|(_, topic, _)| topic.name == self.topic)
@@ -103,6 +108,7 @@ impl Queue {
             }
             if self.is_plain_topic && !ledger.is_recovered {
                 records_of(&ledger, &self.target)
+                    .filter(|letter| source_of(letter).0 == id.partition)
                     .for_each(|letter| self.check_letter(letter, known, &seen));
                 let key = ShareKey {
                     group: name.into(),

@@ -1,7 +1,8 @@
 //! Queues: share groups with dead letters, backoff, order per key and delays.
 //!
-//! Members accept, release and reject records, and hang on some until their lock has expired. `seen` has the checks of each delivery,
-//! `letters` those of the end, and `alarm` one of the timers.
+//! Members accept, release and reject records, and hang on some until their lock has expired. Those in this file fetch batches
+//! from one leader, and may be too slow for their locks. Those in `renewing` run long jobs from all leaders. `seen` has the checks
+//! of each delivery, `letters` those of the end, and `alarm` one of the timers. `slow_jobs` checks the promises for a healthy cluster.
 //!
 //! A record is delivered only after all earlier records of its key are finished, and never before its delay or backoff has
 //! passed. Each record is finally accepted, or gets a dead letter with the correct cause. A late rejection has no effect. With
@@ -9,7 +10,9 @@
 
 mod alarm;
 mod letters;
+mod renewing;
 mod seen;
+mod slow_jobs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +26,9 @@ use uuid::Uuid;
 
 pub use self::alarm::check_alarm;
 use self::seen::{Fetch, Seen};
-use super::share_member::{ACCEPT, Delivery, GAP, Member, REJECT, RELEASE, RecordId, configure};
+pub use self::slow_jobs::SlowJobs;
+use super::share_member::{Member, configure};
+use super::share_session::{ACCEPT, Delivery, GAP, REJECT, RELEASE, RecordId, Session};
 use super::{Shared, keyed, owned};
 use crate::Feature;
 
@@ -33,7 +38,7 @@ const DUE: &str = "due";
 /// The duration of a lock, in ms.
 const LOCK_MS: u64 = 1_000;
 
-/// Each member hangs on the offsets that are multiples of this, so they reach the delivery limit by expired locks.
+/// Each member hangs or crashes on the offsets that are multiples of this, so they reach the delivery limit without an acknowledgement.
 const POISON: i64 = 41;
 
 /// The drawn settings of a queue.
@@ -47,6 +52,10 @@ struct Settings {
     copies: bool,
     is_committed_only: bool,
     is_adaptive: bool,
+    /// The partitions of a plain topic.
+    partitions: i32,
+    /// The longest time that a member in this file needs for a record, in ms.
+    max_job_ms: u64,
     /// Whether an operator changes the first four all the time. Order and times are not checked then.
     changes: bool,
 }
@@ -83,6 +92,8 @@ impl Queue {
             is_committed_only: random.chance(60),
             changes: !is_plain_topic && random.chance(30),
             is_adaptive: random.chance(75),
+            partitions: [1, 3][random.index(2)],
+            max_job_ms: [0, 0, 40, 400][random.index(4)],
         };
         Arc::new(Self {
             name,
@@ -98,8 +109,9 @@ impl Queue {
     pub async fn set_up(self: Arc<Self>, shared: Arc<Shared>) {
         tracing::info!(self.name, settings = ?self.settings, "a queue begins");
         if self.is_plain_topic {
+            let sealed = owned(&[("segment.ms", "500")]);
             shared
-                .create_topic(self.topic, 1, &owned(&[("segment.ms", "500")]))
+                .create_topic(self.topic, self.settings.partitions, &sealed)
                 .await;
         }
         let takes_letters = owned(&[("errors.deadletterqueue.group.enable", "true")]);
@@ -221,8 +233,14 @@ impl Queue {
     /// Processes records as a member until each one is accepted or has a letter.
     pub async fn work(self: Arc<Self>, shared: Arc<Shared>) {
         loop {
+            // `ShareConsumer` does not report the id of the topic, so it needs a topic that is never recreated.
+            let result = if self.is_plain_topic && !shared.is_over() && shared.below(3) == 0 {
+                self.clone().run_long_jobs(shared.clone()).await
+            } else {
+                self.work_a_while(&shared).await
+            };
             // The group delivers the records of a failed member to others.
-            if let Err(error) = self.work_a_while(&shared).await {
+            if let Err(error) = result {
                 tracing::debug!(self.name, %error, "a member of a queue begins again");
             }
             if shared.is_over() && self.is_done(&shared).await.unwrap_or(false) {
@@ -235,24 +253,12 @@ impl Queue {
     async fn work_a_while(&self, shared: &Shared) -> Result<(), ClientError> {
         let mut member = Member::new(shared, self.name, self.topic).await?;
         loop {
-            let mut got = Vec::new();
-            if member.prepare(shared).await? {
-                let (sent_ms, node) = (shared.now_ms(), member.node);
-                got = member.fetch().await?;
-                self.check_deliveries(shared, member.topic, Fetch { sent_ms, node }, &got);
-            }
-            let (is_idle, got_ms) = (got.is_empty(), shared.now_ms());
-            let hangs =
-                |it: &Delivery| it.at.1 % POISON == 0 && it.record.is_some() && !shared.is_over();
-            let (poison, others): (Vec<_>, Vec<_>) = got.into_iter().partition(hangs);
-            if is_idle || !shared.is_over() {
+            let is_idle = match member.prepare(shared).await? {
+                Some(session) => self.process_one_fetch(shared, session).await? == 0,
+                None => true,
+            };
+            if is_idle {
                 shared.pause(20).await;
-            }
-            let kinds = Vec::from_iter(others.iter().map(|it| (it.at, draw_kind(shared, it))));
-            self.acknowledge(shared, &mut member, &others, &kinds)
-                .await?;
-            if !poison.is_empty() {
-                self.hang(shared, &mut member, &poison, got_ms).await?;
             }
             match shared.below(100) {
                 // The connection is lost.
@@ -265,10 +271,34 @@ impl Queue {
         }
     }
 
+    /// Returns the number of acquired offsets.
+    async fn process_one_fetch(
+        &self,
+        shared: &Shared,
+        session: &mut Session,
+    ) -> Result<usize, ClientError> {
+        let (sent_ms, node) = (shared.now_ms(), session.node);
+        let got = session.fetch().await?;
+        self.check_deliveries(shared, session.topic, Fetch { sent_ms, node }, &got);
+        let (count, got_ms) = (got.len(), shared.now_ms());
+        let (poison, others): (Vec<_>, Vec<_>) =
+            got.into_iter().partition(|it| is_poison(shared, it));
+        if count > 0 && !shared.is_over() {
+            let jobs_ms = self.settings.max_job_ms * others.len() as u64;
+            shared.pause(20 + jobs_ms).await;
+        }
+        let kinds = Vec::from_iter(others.iter().map(|it| (it.at, draw_kind(shared, it))));
+        self.acknowledge(shared, session, &others, &kinds).await?;
+        if !poison.is_empty() {
+            self.hang(shared, session, &poison, got_ms).await?;
+        }
+        Ok(count)
+    }
+
     async fn acknowledge(
         &self,
         shared: &Shared,
-        member: &mut Member,
+        session: &mut Session,
         deliveries: &[Delivery],
         kinds: &[(RecordId, i8)],
     ) -> Result<(), ClientError> {
@@ -276,12 +306,12 @@ impl Queue {
             return Ok(());
         }
         let sent_ms = shared.now_ms();
-        self.seen(member.topic).note_sent(kinds);
-        let refused = member.acknowledge(kinds).await?;
+        self.seen(session.topic).note_sent(kinds);
+        let refused = session.acknowledge(kinds).await?;
         for (delivery, (_, kind)) in deliveries.iter().zip(kinds) {
             if !refused.contains(&delivery.at.0) {
                 let times = (sent_ms, shared.now_ms());
-                self.seen(member.topic).note_confirmed(
+                self.seen(session.topic).note_confirmed(
                     delivery,
                     *kind,
                     times,
@@ -297,24 +327,28 @@ impl Queue {
     async fn hang(
         &self,
         shared: &Shared,
-        member: &mut Member,
+        session: &mut Session,
         held: &[Delivery],
         got_ms: i64,
     ) -> Result<(), ClientError> {
         tokio::time::sleep(Duration::from_millis(LOCK_MS + 200 + shared.below(500))).await;
         let since = Fetch {
             sent_ms: got_ms,
-            node: member.node,
+            node: session.node,
         };
         let lost = held
             .iter()
-            .filter(|it| self.seen(member.topic).is_taken_over(it.at, since));
+            .filter(|it| self.seen(session.topic).is_taken_over(it.at, since));
         let late = Vec::from_iter(lost.map(|it| (it.at, REJECT)));
         if !late.is_empty() {
-            member.acknowledge(&late).await?;
+            session.acknowledge(&late).await?;
         }
         Ok(())
     }
+}
+
+fn is_poison(shared: &Shared, delivery: &Delivery) -> bool {
+    delivery.at.1 % POISON == 0 && delivery.record.is_some() && !shared.is_over()
 }
 
 fn draw_kind(shared: &Shared, delivery: &Delivery) -> i8 {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{DUE, Queue};
 use crate::clients::Shared;
-use crate::clients::share_member::{ACCEPT, Delivery, REJECT, RELEASE, RecordId};
+use crate::clients::share_session::{ACCEPT, Delivery, REJECT, RELEASE, RecordId};
 use crate::ledger::{Committed, Fate};
 
 /// The time at which a member sent a fetch, in Unix ms, and the node that got it.
