@@ -128,7 +128,8 @@ impl Session {
         }
     }
 
-    /// Acquires records.
+    /// Acquires records. The error of a partition is returned only if no other partition has records, because dropping those would
+    /// use up their delivery attempts.
     pub(super) async fn fetch(&mut self) -> Result<Vec<Delivery>, ClientError> {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(self.member.group_id()))
@@ -152,15 +153,17 @@ impl Session {
         let what = || "a share fetch".to_owned();
         ClientError::check(answer.error_code, what, answer.error_message.as_deref())?;
         self.epoch += 1;
-        let mut got = Vec::new();
+        let (mut got, mut result) = (Vec::new(), Ok(()));
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
             check_leader_hint(partition.error_code, partition.current_leader.leader_id);
-            ClientError::check(
-                partition.error_code,
-                what,
-                partition.error_message.as_deref(),
-            )?;
-            got.extend(deliveries(partition));
+            let message = partition.error_message.as_deref();
+            match ClientError::check(partition.error_code, what, message) {
+                Ok(()) => got.extend(deliveries(partition)),
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        if got.is_empty() {
+            result?;
         }
         Ok(got)
     }
