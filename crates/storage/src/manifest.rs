@@ -201,6 +201,11 @@ impl Manifest {
         self.entries.is_some()
     }
 
+    /// Whether a file in this state has at least the entries that were written to `written`.
+    pub(crate) fn has_entries_of(&self, written: &Self) -> bool {
+        self.entries >= written.entries
+    }
+
     /// Whether most entries are of segments that do not exist any more.
     pub(crate) fn is_mostly_leftovers(&self, segments: usize) -> bool {
         self.entries

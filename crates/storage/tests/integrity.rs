@@ -5,8 +5,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_storage::disk::{SimDisk, SimFault};
-use dlog_storage::integrity::{DamagedSegment, Scrub, Scrubbed, SegmentRepair, sound_batches};
+use dlog_storage::disk::{Disk as _, SimDisk, SimFault};
+use dlog_storage::integrity::{
+    DamagedSegment, Scrub, Scrubbed, SegmentRepair, repair_state_files, sound_batches,
+};
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig, ReadLimit};
 
@@ -138,4 +140,32 @@ fn recovery_does_not_build_on_pages_that_a_failed_sync_left_in_the_cache() {
     log.flush().unwrap_err();
     log.abandon();
     assert_eq!(open(&disk).log_end_offset(), 1);
+}
+
+#[test]
+fn damaged_state_files_are_rewritten_from_memory() {
+    let damages: [fn(&SimDisk, &Path); 3] = [
+        |disk, path| flip(disk, path, 200),
+        |disk, path| disk.set_content(path, disk.content(path).unwrap()[..8].to_vec()),
+        |disk, path| disk.remove_file(path).unwrap(),
+    ];
+    for file in ["checkpoint", "manifest"] {
+        for damage in damages {
+            let disk = SimDisk::new();
+            let config = LogConfig {
+                segment_bytes: 2_000,
+                zero_ahead_bytes: 0,
+                ..LogConfig::default()
+            };
+            let log = Log::open_with(&env(&disk), DIR, config).unwrap().0;
+            (0..3).for_each(|epoch| append(&log, epoch, 1_500));
+            log.checkpoint().unwrap();
+            let path = Path::new(DIR).join(file);
+            let sound = disk.content(&path).unwrap();
+            assert!(repair_state_files(&log).unwrap().is_empty());
+            damage(&disk, &path);
+            assert_eq!(repair_state_files(&log).unwrap(), [path.as_path()]);
+            assert_eq!(disk.power_loss(1).content(&path).unwrap(), sound, "{file}");
+        }
+    }
 }

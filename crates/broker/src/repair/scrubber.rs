@@ -1,4 +1,4 @@
-//! Verifies every local segment once per `dlog.scrub.interval.ms`, at a limited rate.
+//! Verifies the segments and state files of every local replica once per `dlog.scrub.interval.ms`, at a limited rate.
 //!
 //! The file `scrub-progress` lets a pass resume after a restart. Without it, a new pass begins.
 
@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_storage::StorageError;
-use dlog_storage::integrity::{Scrub, Scrubbed};
+use dlog_storage::integrity::{Scrub, Scrubbed, repair_state_files};
 use dlog_storage::planted::{Fault, is_planted};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{scrub_step, state_file};
+use super::{blocking, scrub_step, state_file};
+use crate::disk_faults::Cause;
 use crate::host::HostState;
-use crate::partitions::PartitionKey;
+use crate::partitions::{Partition, PartitionKey};
 
 const FILE: &str = "scrub-progress";
 
@@ -96,6 +97,10 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
         let Some(partition) = state.partitions.by_key(key) else {
             continue;
         };
+        wait_until(state, |_| true).await;
+        if let Err(error) = verify_state_files(state, &partition).await {
+            log_skipped(&partition, &error);
+        }
         let start = if key == first { first_offset } else { 0 };
         let mut scrub = Scrub::new(start..partition.log().map_or(0, |log| log.log_end_offset()));
         loop {
@@ -105,10 +110,9 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
             let bytes = match scrub_step(state, &partition, &mut scrub).await {
                 Ok(Scrubbed::Sound(bytes)) => bytes,
                 Ok(Scrubbed::Damaged(_)) => 0,
-                Ok(Scrubbed::Finished)
-                | Err(StorageError::Closed { .. } | StorageError::Offline { .. }) => break,
+                Ok(Scrubbed::Finished) => break,
                 Err(error) => {
-                    tracing::warn!(event = "scrub_skipped", topic = %partition.topic, partition = partition.index, %error, "the scrubber cannot verify a partition in this pass");
+                    log_skipped(&partition, &error);
                     break;
                 }
             };
@@ -124,4 +128,28 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
         }
     }
     total_bytes
+}
+
+/// Rewrites and reports the damaged state files of a replica.
+async fn verify_state_files(state: &HostState, partition: &Partition) -> Result<(), StorageError> {
+    let log = partition.online_log()?.clone();
+    for path in blocking(state, move || repair_state_files(&log)).await? {
+        let detail = format!("{} was damaged, and was rewritten", path.display());
+        state
+            .partitions
+            .disk_faults
+            .record(Cause::DamagedLog, detail);
+        state.metrics.damaged_on_disk.inc();
+    }
+    Ok(())
+}
+
+/// Logs the error of a check, unless the log is closed or offline.
+fn log_skipped(partition: &Partition, error: &StorageError) {
+    if !matches!(
+        error,
+        StorageError::Closed { .. } | StorageError::Offline { .. }
+    ) {
+        tracing::warn!(event = "scrub_skipped", topic = %partition.topic, partition = partition.index, %error, "the scrubber cannot verify a partition in this pass");
+    }
 }
