@@ -494,10 +494,10 @@ impl Machine {
             .or_else(|| self.running.as_ref()?.stopping.clone())
     }
 
-    /// Whether the start of a server has begun, and has not ended. The server may already commit and copy records.
+    /// Whether a process runs whose start has not succeeded. It may already commit and copy records, even if the start has failed.
     pub fn is_starting(&self) -> bool {
         let running = self.running.as_ref();
-        running.is_some_and(|running| running.stopping.is_none() && running.server.lock().is_none())
+        running.is_some_and(|running| running.stopping.is_none()) && self.server().is_none()
     }
 
     /// Starts a clean shutdown of the server.

@@ -18,6 +18,9 @@ const ELECTION_WAIT_MS: u64 = 30_000;
 /// Time for a start and an election, or for a few attempts of a repair, in ms.
 const SETTLE_MS: u64 = 6_000;
 
+/// The time in which the scrubber verifies all files, in ms.
+const SCRUB_PASS_MS: u64 = 30_000;
+
 impl World {
     /// See the module's documentation.
     pub(super) fn exceed_fault_model(&mut self) -> Result<()> {
@@ -25,6 +28,8 @@ impl World {
         let load = self.begin_pulses(replicas as i16..=replicas as i16, TOPIC_SETTINGS)?;
         load.end();
         self.finish(&load.tasks, "the last writes")?;
+        // A running node notices damage from the earlier phase only when its scrubber reaches the file.
+        self.wait(SCRUB_PASS_MS)?;
         self.heal()?;
         self.observer = None;
         let topic = PULSED[replicas - 1];
