@@ -184,6 +184,8 @@ impl World {
                 self.suffer(work_ms / 2)?;
             }
             self.finish_work(work).context("in the new cluster")?;
+            // As the manual says, the operator removes the recovery step once the cluster is restored.
+            self.machines.iter_mut().for_each(|it| it.recover = None);
         }
         if self.has(Feature::Queues) && !are_slow_jobs_first {
             self.run_slow_jobs()?;
