@@ -31,18 +31,18 @@ pub(super) async fn join(
     Ok((ShareConsumer::join(client, config).await?, id))
 }
 
-/// Returns the records in the next response of a leader.
+/// Returns the records in the next response of a leader. The error of a partition is returned only if there are no records.
 pub(super) async fn poll(
     consumer: &mut ShareConsumer,
     max_records: usize,
 ) -> Result<Vec<(Delivery, RecordLock)>, ClientError> {
     let mut deliveries = consumer.poll(max_records).await?;
-    if let Some(error) = deliveries.take_errors().pop() {
+    let mut errors = deliveries.take_errors();
+    for error in &errors {
         assert!(
             !matches!(error, ClientError::Record { .. }),
             "a member of a share group received an unreadable record: {error}"
         );
-        return Err(error);
     }
     let convert = |(it, lock): (dlog_client::Delivery, _)| {
         let delivery = Delivery {
@@ -52,9 +52,11 @@ pub(super) async fn poll(
         };
         (delivery, lock)
     };
-    Ok(Vec::from_iter(
-        consumer.split(deliveries).into_iter().map(convert),
-    ))
+    let records = Vec::from_iter(consumer.split(deliveries).into_iter().map(convert));
+    match errors.pop() {
+        Some(error) if records.is_empty() => Err(error),
+        _ => Ok(records),
+    }
 }
 
 /// Keeps a record locked for the duration of its job.
