@@ -3,9 +3,10 @@
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
-use std::fs;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::process::Command;
+use std::{fs, io};
 
 use dlog_system_tests::cluster::until_whole;
 use dlog_system_tests::command::Cli;
@@ -194,13 +195,22 @@ fn the_same_command_recovers_a_lost_cluster_and_starts_a_whole_one() {
     let mut nodes = start();
     assert_eq!((records(), &places.status()["cluster_id"]), (101, &cluster));
 
-    // Only the first node loses its data, so it joins the others.
-    drop(nodes.remove(0));
-    fs::remove_dir_all(places.node(0).data_dir()).unwrap();
-    let mut first = places.node(0).recovering(&words).launch().unwrap();
-    first.ready().unwrap();
+    // Only the first node loses a file or all its data, so it joins the others.
+    let faults: [fn(&Path) -> io::Result<()>; 4] = [
+        |dir| fs::remove_file(dir.join("raft/voter")),
+        |dir| fs::write(dir.join("raft/voter"), "damaged"),
+        |dir| fs::write(dir.join("recovery"), "damaged"),
+        |dir| fs::remove_dir_all(dir),
+    ];
     until_whole(&binary().unwrap(), &places.list(9092)).unwrap();
-    assert_eq!((records(), &places.status()["cluster_id"]), (101, &cluster));
+    for damage in faults {
+        drop(nodes.remove(0));
+        damage(places.node(0).data_dir()).unwrap();
+        nodes.insert(0, places.node(0).recovering(&words).launch().unwrap());
+        nodes[0].ready().unwrap();
+        until_whole(&binary().unwrap(), &places.list(9092)).unwrap();
+        assert_eq!((records(), &places.status()["cluster_id"]), (101, &cluster));
+    }
 }
 
 /// Runs the program where the root of the control groups has a limit of 96 MiB and of half a core, in both versions.

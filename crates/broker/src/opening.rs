@@ -72,7 +72,7 @@ use crate::upkeep::{self, Upkeep};
 use crate::view::{self, View};
 pub(crate) use admin_file::{create_first_user, password_change};
 use folder::Owner;
-pub(crate) use folder::{Folder, found_cluster};
+pub(crate) use folder::{Folder, found_cluster, has_served};
 use port::PeerPort;
 use rejoin::{History, Returned, Returning};
 pub(crate) use rejoin::{finish as finish_rejoining, newer as newer_metadata};

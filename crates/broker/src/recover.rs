@@ -77,7 +77,11 @@ fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Begun>> {
 
 /// Keeps a server from founding an empty cluster in the folder of an interrupted recovery.
 pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
-    match read(disk, dir)? {
+    let begun = read(disk, dir);
+    if !matches!(begun, Ok(None)) && opening::has_served(disk, dir)? {
+        return Ok(());
+    }
+    match begun? {
         Some(begun) => Err(BrokerError::Identity {
             path: dir.join(FILE),
             reason: format!(
@@ -100,7 +104,8 @@ pub async fn is_cluster_lost(
     mut waiting: impl FnMut(&[String]),
 ) -> Result<bool> {
     let (disk, dir) = (&*env.disk, &config.data_dir);
-    if read(disk, dir)?.is_some() {
+    // The content does not matter here, so a damaged file does not keep a recovered node from starting.
+    if !matches!(read(disk, dir), Ok(None)) {
         return Ok(!is_founded(env, dir)?);
     }
     match disk.list(dir) {
@@ -128,8 +133,12 @@ pub async fn is_cluster_lost(
     }
 }
 
-/// Whether a data folder has the metadata of a cluster.
+/// Whether a cluster was founded in a data directory. If its metadata was damaged later, the server must get it from the other
+/// nodes: a second recovery would go back to the backup.
 fn is_founded(env: &Env, dir: &Path) -> Result<bool> {
+    if opening::has_served(&*env.disk, dir)? {
+        return Ok(true);
+    }
     let raft = dir.join(dlog_controller::FOLDER);
     Ok(dlog_controller::voter_of(&env.for_logs(1), &raft)?.is_some())
 }

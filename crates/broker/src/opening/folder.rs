@@ -8,7 +8,7 @@ use dlog_controller::{ControllerError, Start, VoterId};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::{MetadataImage, MetadataRecord, before_raft};
-use dlog_storage::disk::DirLock;
+use dlog_storage::disk::{DirLock, Disk};
 use dlog_storage::{Journal, LogEnv, lock_dir};
 
 use super::damaged_metadata::{self, DamagedMetadata};
@@ -100,6 +100,15 @@ impl Folder {
             damage,
         })
     }
+}
+
+/// Whether a server has run on the data directory, which has partitions or knows other voters then. Does not need `raft/`.
+pub(crate) fn has_served(disk: &dyn Disk, dir: &Path) -> Result<bool> {
+    if damaged_metadata::has_other_voter(disk, dir) {
+        return Ok(true);
+    }
+    let partition = folders::any_partition(disk, dir).map_err(io("list", dir))?;
+    Ok(partition.is_some())
 }
 
 /// Determines the owner of the data folder. Without `--join`, a node with an empty folder founds a cluster of its own.
