@@ -30,6 +30,8 @@ pub(super) struct Delivery {
     pub count: u32,
     pub content: Content,
     pub action: Action,
+    /// The time of the thread's previous poll with records. From then on, its client can have prefetched this record.
+    pub prefetch_us: u64,
     /// A time after the server has sent the record.
     pub received_us: u64,
     /// A time before the worker has sent its acknowledgement. `None` if it never did.
@@ -60,18 +62,26 @@ pub(super) fn deliveries(process: usize, output: &str) -> Result<Vec<Delivery>> 
     let mut deliveries: Vec<Delivery> = Vec::new();
     // For each thread, the indexes of the deliveries of its last poll.
     let mut open = BTreeMap::<&str, Vec<usize>>::new();
+    // For each thread, the times of its previous and of its last poll.
+    let mut polls_us = BTreeMap::<&str, (u64, u64)>::new();
     let complete = output.rsplit_once('\n').map_or("", |(lines, _)| lines);
     for line in complete.lines() {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["got", thread, time, offset, count, letter, ref rest @ ..] => {
-                open.entry(thread).or_default().push(deliveries.len());
+                let (received_us, poll) = (time.parse()?, open.entry(thread).or_default());
+                let times_us = polls_us.entry(thread).or_insert((received_us, received_us));
+                if poll.is_empty() {
+                    *times_us = (times_us.1, received_us);
+                }
+                poll.push(deliveries.len());
                 deliveries.push(Delivery {
                     worker: (process, thread.parse()?),
                     offset: offset.parse()?,
                     count: count.parse()?,
                     content: content(rest)?,
                     action: action(letter)?,
-                    received_us: time.parse()?,
+                    prefetch_us: times_us.0,
+                    received_us,
                     acknowledged_us: None,
                     is_confirmed: false,
                 });

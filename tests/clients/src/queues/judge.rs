@@ -12,6 +12,7 @@ const MICROS_PER_MS: u64 = 1000;
 /// The settings of the group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
+    pub lock_ms: u64,
     pub delivery_limit: u32,
     pub backoff_ms: u64,
     pub backoff_max_ms: u64,
@@ -106,14 +107,16 @@ impl Life<'_> {
     /// The acknowledgements that certainly had their effect.
     ///
     /// As in Kafka, an acknowledgement below the start offset succeeds without an effect. So a confirmation proves nothing after
-    /// a later delivery, or after a letter at the delivery limit.
+    /// a later delivery, or after a letter at the delivery limit. A new leader repeats a delivery with the same count. That is
+    /// assumed only if the lock can have expired, so that two simultaneous locks of a record remain a fault.
     fn effective(&self, action: Action, rules: Rules) -> impl Iterator<Item = &Delivery> {
         self.acknowledged(action).filter(move |delivery| {
             let time_us = delivery.acknowledged_us.unwrap_or(0);
-            let mut later = self
-                .deliveries
-                .iter()
-                .filter(|each| each.count > delivery.count);
+            let is_stale = time_us > delivery.prefetch_us + rules.lock_ms * MICROS_PER_MS;
+            let mut later = self.deliveries.iter().filter(|each| {
+                let is_repeated = each.count == delivery.count && each.worker != delivery.worker;
+                each.count > delivery.count || (is_stale && is_repeated)
+            });
             let mut letters = self
                 .letters
                 .iter()
@@ -174,6 +177,7 @@ mod tests {
     use super::*;
 
     const RULES: Rules = Rules {
+        lock_ms: 25,
         delivery_limit: 3,
         backoff_ms: 10,
         backoff_max_ms: 15,
@@ -217,5 +221,18 @@ got 1 cut by a ki";
         assert_eq!(faults("got 0 1000", late), []);
         assert_eq!(faults("stored 1", "failed 1 disconnected"), []);
         assert_eq!(faults("letter 1", "letter 1 23 1 k J:1 18\nletter 1"), []);
+    }
+
+    #[test]
+    fn an_equal_count_is_a_later_delivery_only_for_a_lock_that_can_have_expired() {
+        let after_poll_at = |poll_us: u64| {
+            let history = format!(
+                "got 2 {poll_us} 0 1 R k RA:0 -\nsays 2 29000\nfailed 2 expired\n\
+                 got 2 29500 0 2 A k RA:0 -\nsays 2 30000\nstored 2\ngot 0 1000"
+            );
+            faults("got 0 1000", &history)
+        };
+        assert_eq!(after_poll_at(4000), []);
+        assert_eq!(after_poll_at(6000), [Fault::FinishedTwice]);
     }
 }

@@ -29,12 +29,12 @@ const TASK: Task = Task {
     work_ms: 2,
 };
 const RULES: Rules = Rules {
+    // A held record loses its lock.
+    lock_ms: HOLD_MS - 1000,
     delivery_limit: 4,
     backoff_ms: 300,
     backoff_max_ms: 1000,
 };
-/// A held record loses its lock.
-const LOCK_MS: u64 = HOLD_MS - 1000;
 /// Each round kills a process of workers and a node.
 const ROUNDS: usize = 6;
 /// Time for the remaining records after the last kill.
@@ -124,7 +124,7 @@ fn start_cluster(bench: &Bench, group_settings: &[(&str, &str)]) -> Result<Clust
     cluster.create_topic(TOPIC, 1)?;
     let mut create = cluster.command(&["topic", "create", TARGET, "--partitions", "1"]);
     must(create.args(["--config", "errors.deadletterqueue.group.enable=true"]))?;
-    let (lock_ms, limit) = (LOCK_MS.to_string(), RULES.delivery_limit.to_string());
+    let (lock_ms, limit) = (RULES.lock_ms.to_string(), RULES.delivery_limit.to_string());
     let limits = [
         ("share.record.lock.duration.ms", lock_ms.as_str()),
         ("share.delivery.count.limit", limit.as_str()),
