@@ -2,15 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_storage::disk::{Disk as _, SimDisk, SimFault};
+use dlog_storage::disk::{DirEntry, DirLock, Disk, DiskFile, OpenMode, SimDisk, SimFault};
 use dlog_storage::integrity::{
     DamagedSegment, Scrub, Scrubbed, SegmentRepair, repair_state_files, sound_batches,
 };
 use dlog_storage::record::BatchBuilder;
-use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig, ReadLimit};
+use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig, LogEnv, ReadLimit};
 
 use crate::common::env;
 
@@ -142,6 +143,18 @@ fn recovery_does_not_build_on_pages_that_a_failed_sync_left_in_the_cache() {
     assert_eq!(open(&disk).log_end_offset(), 1);
 }
 
+fn log_of_three_segments(env: &LogEnv) -> Arc<Log> {
+    let config = LogConfig {
+        segment_bytes: 2_000,
+        zero_ahead_bytes: 0,
+        ..LogConfig::default()
+    };
+    let log = Log::open_with(env, DIR, config).unwrap().0;
+    (0..3).for_each(|epoch| append(&log, epoch, 1_500));
+    log.checkpoint().unwrap();
+    log
+}
+
 #[test]
 fn damaged_state_files_are_rewritten_from_memory() {
     let damages: [fn(&SimDisk, &Path); 3] = [
@@ -152,14 +165,7 @@ fn damaged_state_files_are_rewritten_from_memory() {
     for file in ["checkpoint", "manifest"] {
         for damage in damages {
             let disk = SimDisk::new();
-            let config = LogConfig {
-                segment_bytes: 2_000,
-                zero_ahead_bytes: 0,
-                ..LogConfig::default()
-            };
-            let log = Log::open_with(&env(&disk), DIR, config).unwrap().0;
-            (0..3).for_each(|epoch| append(&log, epoch, 1_500));
-            log.checkpoint().unwrap();
+            let log = log_of_three_segments(&env(&disk));
             let path = Path::new(DIR).join(file);
             let sound = disk.content(&path).unwrap();
             assert!(repair_state_files(&log).unwrap().is_empty());
@@ -167,5 +173,58 @@ fn damaged_state_files_are_rewritten_from_memory() {
             assert_eq!(repair_state_files(&log).unwrap(), [path.as_path()]);
             assert_eq!(disk.power_loss(1).content(&path).unwrap(), sound, "{file}");
         }
+    }
+}
+
+/// A disk that cannot read files with the content `BAD_SECTOR`.
+#[derive(Debug)]
+struct BadSectorDisk(SimDisk);
+
+const BAD_SECTOR: &[u8] = b"bad sector";
+
+impl Disk for BadSectorDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        if self.0.content(path).is_ok_and(|it| it == BAD_SECTOR) {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
+        self.0.open(path, mode)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_file(path)
+    }
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.create_dir_all(path)
+    }
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_dir_all(path)
+    }
+    fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.0.list(dir)
+    }
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.0.sync_dir(dir)
+    }
+    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
+        self.0.try_lock(path)
+    }
+}
+
+#[test]
+fn unreadable_state_files_are_rewritten_from_memory() {
+    for file in ["checkpoint", "manifest", "leader-epoch-checkpoint"] {
+        let disk = SimDisk::new();
+        let env = LogEnv {
+            disk: Arc::new(BadSectorDisk(disk.clone())),
+            ..env(&disk)
+        };
+        let log = log_of_three_segments(&env);
+        let path = Path::new(DIR).join(file);
+        let sound = disk.content(&path).unwrap();
+        disk.set_content(&path, BAD_SECTOR.to_vec());
+        assert_eq!(repair_state_files(&log).unwrap(), [path.as_path()]);
+        assert_eq!(disk.power_loss(1).content(&path).unwrap(), sound, "{file}");
     }
 }
