@@ -141,3 +141,16 @@ async fn a_stopping_leader_does_not_use_up_the_attempts_of_its_workers() {
     }
     assert_eq!(next(&mut a).await, [0]);
 }
+
+/// Java's `poll` throws an exception if a fetch returns COORDINATOR_NOT_AVAILABLE.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_waits_until_the_share_coordinator_is_available() {
+    let mut nodes = start().await;
+    produce(&nodes, 0).await;
+    let dir = nodes.kill(2);
+    let mut a = session(&nodes, 0).await;
+    assert_eq!(take(&mut a, 200).await, NOTHING);
+    let waiting = a.send(300_000, 1, &[]).await;
+    nodes.revive(2, dir).await;
+    assert_eq!(a.receive(waiting).await.acquired_records.len(), 1);
+}

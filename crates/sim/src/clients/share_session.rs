@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dlog_client::{ClientError, Connection};
 use dlog_storage::record::{Batch, Record};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
@@ -49,6 +50,33 @@ fn check_leader_hint(error_code: i16, leader: i32) {
         error_code == 0 || leader != 0,
         "error {error_code} sends a member of a share group to node 0, which does not exist"
     );
+}
+
+/// Java's share consumer retries only these errors of a fetched partition. For any other, `poll` throws an exception.
+fn check_java_retries(error_code: i16) {
+    const RETRIED: [ResponseError; 10] = [
+        ResponseError::NotLeaderOrFollower,
+        ResponseError::ReplicaNotAvailable,
+        ResponseError::KafkaStorageError,
+        ResponseError::FencedLeaderEpoch,
+        ResponseError::UnknownLeaderEpoch,
+        ResponseError::OffsetNotAvailable,
+        ResponseError::UnknownTopicOrPartition,
+        ResponseError::UnknownTopicId,
+        ResponseError::InconsistentTopicId,
+        ResponseError::UnknownServerError,
+    ];
+    // Records that are damaged or denied deserve an exception.
+    const INTENDED: [ResponseError; 2] = [
+        ResponseError::CorruptMessage,
+        ResponseError::TopicAuthorizationFailed,
+    ];
+    if let Some(error) = ResponseError::try_from_code(error_code) {
+        assert!(
+            RETRIED.contains(&error) || INTENDED.contains(&error),
+            "a share fetch returned {error:?} for a partition, which stops a Java worker"
+        );
+    }
 }
 
 /// The acquired offsets of a partition, with their records.
@@ -156,6 +184,7 @@ impl Session {
         let (mut got, mut result) = (Vec::new(), Ok(()));
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
             check_leader_hint(partition.error_code, partition.current_leader.leader_id);
+            check_java_retries(partition.error_code);
             let message = partition.error_message.as_deref();
             match ClientError::check(partition.error_code, what, message) {
                 Ok(()) => got.extend(deliveries(partition)),

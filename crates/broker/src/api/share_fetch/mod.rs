@@ -1,8 +1,8 @@
 //! ShareFetch (key 78): processes acknowledgements, then acquires records for the member and returns them.
 //!
 //! A fetch that finds nothing waits. An append to one of its partitions wakes it, and so does a record that
-//! another member releases; nothing polls. It ends early if the member has something better to do: acknowledge records, or
-//! fetch from another leader. Records are sent as ranges of files without being read.
+//! another member releases. It polls only while a share coordinator is unavailable. It ends early if the member has something
+//! better to do: acknowledge records, or fetch from another leader. Records are sent as ranges of files without being read.
 
 mod encode;
 
@@ -40,6 +40,9 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// The wait of an empty fetch while another leader has records for its member. It bounds the request rate of a member that cannot
 /// get those records.
 const WAIT_BEFORE_NEXT_LEADER: Duration = Duration::from_millis(1);
+
+/// Pause before a fetch asks an unavailable share coordinator again.
+const COORDINATOR_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Client software that fetches from one leader at a time in either acquire mode: librdkafka and its bindings.
 const SEQUENTIAL_CLIENTS: [&str; 3] = ["librdkafka", "confluent-kafka-", "rust-rdkafka"];
@@ -226,8 +229,8 @@ async fn fetch(
     loop {
         let is_late = Instant::now() >= deadline;
         waiting.join_list(worker.waiters());
-        let (found, again) = look(ctx, (key, &worker), request, targets, &waiting, is_late).await;
-        if again {
+        let (found, retry) = look(ctx, (key, &worker), request, targets, &waiting, is_late).await;
+        if retry == Retry::Now {
             tokio::task::yield_now().await;
             continue;
         }
@@ -250,6 +253,9 @@ async fn fetch(
                 deadline = deadline.min(began + WAIT_BEFORE_NEXT_LEADER);
             }
             wake_at = deadline.min(began + other_leaders::RESPONSE_LIFETIME);
+        }
+        if retry == Retry::AfterPause {
+            wake_at = wake_at.min(began + COORDINATOR_RETRY_PAUSE);
         }
         drop(tokio::time::timeout_at(wake_at, waiting.changed()).await);
         waits.clients += began.elapsed();
@@ -300,7 +306,15 @@ fn may_still_read(ctx: &Context, key: &SessionKey, targets: &[Target]) -> bool {
         && found.all(|(_, partition)| may_read(Resource::topic(&partition.topic)))
 }
 
-/// Looks at all partitions once. Also returns whether to look again at once.
+/// When a fetch without records looks at its partitions again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Retry {
+    Now,
+    AfterPause,
+    WhenWoken,
+}
+
+/// Looks at all partitions once.
 async fn look(
     ctx: &Context,
     (key, worker): (&SessionKey, &Arc<Worker>),
@@ -308,7 +322,8 @@ async fn look(
     targets: &[Target],
     waiting: &Waiting,
     is_late: bool,
-) -> (Vec<Found>, bool) {
+) -> (Vec<Found>, Retry) {
+    let mut retry = Retry::WhenWoken;
     let mut found = Vec::with_capacity(targets.len());
     let mut parts = Vec::with_capacity(targets.len());
     for target in targets {
@@ -319,6 +334,10 @@ async fn look(
                 waiting.join(part.partition());
                 waiting.join_list(part.waiters());
                 parts.push((target.of, part));
+            }
+            // Java's `poll` would throw an exception for this error, so the partition counts as empty for now.
+            Err(refusal) if refusal.error == ResponseError::CoordinatorNotAvailable => {
+                retry = Retry::AfterPause;
             }
             Err(refusal) => found.push(Found::refused(target.of, refusal)),
         }
@@ -345,10 +364,10 @@ async fn look(
     // A queue that cannot read further records still delivers those in its window.
     unread.retain(|it| taken.iter().all(|found| found.of != it.of));
     found.extend(taken.into_iter().chain(unread));
-    (
-        found,
-        (again || loaded.has_records) && is_empty && !is_urgent,
-    )
+    if (again || loaded.has_records) && is_empty && !is_urgent {
+        retry = Retry::Now;
+    }
+    (found, retry)
 }
 
 async fn part_of(
