@@ -23,8 +23,12 @@ use crate::codec::SnapshotAbout;
 use crate::types::{RaftTypes, Vote, VoterId};
 use crate::wire::{Answer, Call, last_id};
 
-/// How long a follower may take to install a snapshot of the whole metadata.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Upper bound of the time limit of any request.
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limits of the first and the last attempt to have a snapshot installed. The limit doubles with each attempt.
+const FIRST_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+const LAST_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Time limit of one attempt of a request that waits for the receiver's disk. The next attempt replaces a broken connection.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(450);
@@ -120,7 +124,7 @@ impl Peer {
             return Err(io::Error::other("this controller has resigned"));
         }
         let request = Bytes::from(serde_json::to_vec(call).map_err(io::Error::other)?);
-        let timeout = (timeout + send_time(request.len())).min(SNAPSHOT_TIMEOUT);
+        let timeout = (timeout + send_time(request.len())).min(MAX_TIMEOUT);
         let address = self.address.clone();
         let answer = if leader_term.is_some() && !self.is_for_heartbeats {
             self.transport.replicate(self.to, address, request, timeout)
@@ -158,6 +162,20 @@ impl Peer {
             if !may_pass || self.candidacy.stored_vote() != Some(vote) {
                 return Err(Unreachable::new(&error));
             }
+        }
+    }
+
+    /// Repeats a snapshot with growing time limits. A receiver that loses power does not close the connection, so a single long
+    /// limit would leave it without metadata long after its restart.
+    async fn call_until_installed(&self, call: Call) -> Result<Answer, Unreachable<RaftTypes>> {
+        let mut timeout = FIRST_SNAPSHOT_TIMEOUT;
+        loop {
+            let result = self.send(&call, timeout).await;
+            let is_late = matches!(&result, Err(error) if error.kind() == io::ErrorKind::TimedOut);
+            if !is_late || timeout >= LAST_SNAPSHOT_TIMEOUT {
+                return result.map_err(|error| Unreachable::new(&error));
+            }
+            timeout *= 2;
         }
     }
 }
@@ -224,7 +242,7 @@ impl RaftNetworkV2<RaftTypes> for Peer {
         let call = Call::snapshot(&vote, about, &snapshot.snapshot);
         let answer = tokio::select! {
             biased;
-            answer = self.call(call, SNAPSHOT_TIMEOUT) => answer?,
+            answer = self.call_until_installed(call) => answer?,
             closed = cancel => return Err(closed.into()),
         };
         Ok(answer.installed().map_err(unusable)?)
@@ -238,5 +256,75 @@ impl RaftNetworkV2<RaftTypes> for Peer {
         let call = Call::transfer(&request);
         let answer = self.call(call, option.soft_ttl()).await?;
         Ok(answer.transferring(&request).map_err(unusable)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use dlog_storage::Threads;
+    use tokio::time::{Instant, sleep, timeout};
+
+    use super::*;
+
+    /// A follower that needs `install_time` for each snapshot, and may lose power during the first one.
+    struct Follower {
+        install_time: Duration,
+        loses_power: AtomicBool,
+    }
+
+    impl Transport for Follower {
+        fn call(
+            &self,
+            to: VoterId,
+            _: String,
+            _: Bytes,
+            time_limit: Duration,
+        ) -> BoxFuture<'static, io::Result<Bytes>> {
+            let is_lost = self.loses_power.swap(false, Ordering::Relaxed);
+            let delay = if is_lost {
+                time_limit * 2
+            } else {
+                self.install_time
+            };
+            Box::pin(async move {
+                timeout(time_limit, sleep(delay)).await?;
+                let response = Answer::Installed((&Vote::new(1, to)).into());
+                Ok(serde_json::to_vec(&response)?.into())
+            })
+        }
+    }
+
+    /// Returns the simulated time until the follower has confirmed a snapshot.
+    async fn send_snapshot(install_time: Duration, loses_power: bool) -> Duration {
+        let (id, began) = (VoterId::from(1), Instant::now());
+        let mut network = Network {
+            transport: Arc::new(Follower {
+                install_time,
+                loses_power: loses_power.into(),
+            }),
+            candidacy: Arc::new(Candidacy::new(Threads::System, None)),
+        };
+        let mut peer = network.new_client(id, &BasicNode::new("follower")).await;
+        let snapshot = openraft::Snapshot {
+            meta: Default::default(),
+            snapshot: Arc::default(),
+        };
+        let (never, option) = (std::future::pending(), RPCOption::new(Duration::ZERO));
+        let sent = peer.full_snapshot(Vote::new(1, id), snapshot, never, option);
+        sent.await.unwrap();
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_is_sent_again_soon_after_a_power_loss_of_its_receiver() {
+        assert!(send_snapshot(Duration::ZERO, true).await < Duration::from_secs(10));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_receiver_gets_enough_time_for_a_snapshot() {
+        let install_time = Duration::from_secs(35);
+        assert!(send_snapshot(install_time, false).await >= install_time);
     }
 }
