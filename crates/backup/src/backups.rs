@@ -263,6 +263,29 @@ impl Archive {
         all(folders.collect()).await
     }
 
+    /// The topics with records in the chosen backups and plans. Damaged parts cannot be restored, and are skipped.
+    pub(crate) async fn topics_in_backups(
+        &self,
+        is_chosen: impl Fn(&Backup) -> bool,
+    ) -> Result<BTreeSet<Uuid>> {
+        let mut parts = Vec::new();
+        for folder in self.backup_folders().await? {
+            if let Some(backup) = folder.backup.ok().flatten().filter(&is_chosen) {
+                parts.extend(backup.parts);
+            }
+        }
+        let mut topics = BTreeSet::new();
+        for part in &parts {
+            let copies = match self.read_part(part).await {
+                Err(error) if error.is_damage() => continue,
+                copies => copies?,
+            };
+            let with_records = copies.iter().filter(|copy| !copy.pieces.is_empty());
+            topics.extend(with_records.map(|copy| copy.id.topic));
+        }
+        Ok(topics)
+    }
+
     /// The backups, without plans.
     ///
     /// # Errors

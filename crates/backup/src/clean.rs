@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
-use dlog_remote::{
-    BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join, names,
-};
+use dlog_remote::{BackupKind, LastBatch, PartitionCopy, PartitionId, Periods, Piece, Tail, join};
 use dlog_storage::planted::{Fault, is_planted};
 use uuid::Uuid;
 
@@ -18,7 +16,7 @@ use crate::archive::{Archive, all};
 use crate::error::{Error, Result};
 use crate::manifests::OpenManifest;
 use crate::newest::piece_of;
-use crate::topic::plan_name;
+use crate::topic::{is_any_manifest, is_segment, plan_name};
 
 /// Number of metadata objects that stay.
 const KEPT_METADATA: usize = 10;
@@ -141,7 +139,8 @@ pub async fn topics(
     let mut deleted: BTreeSet<Uuid> = ids.filter(|id| image.topic_by_id(*id).is_none()).collect();
     deleted.extend(&unmarked);
     noticed.retain(|id, _| deleted.contains(id));
-    let mut found = FoundTopics::default();
+    let (mut found, mut due) = (FoundTopics::default(), BTreeSet::new());
+    let until_ms = owner.now_ms() - owner.periods().delete_delay_ms;
     for id in deleted {
         let is_known = noticed.contains_key(&id) || unmarked.contains(&id);
         if !is_known
@@ -166,31 +165,59 @@ pub async fn topics(
             },
         };
         found.marked.extend(unmarked.get(&id));
-        let until_ms = owner.now_ms() - owner.periods().delete_delay_ms;
         let is_needed = image.restores().any(|(_, restore)| restore.topic == id);
         if noticed_ms <= until_ms && !is_needed {
-            delete_topic(archive, id, until_ms).await?;
+            due.insert(id);
         }
     }
+    delete_topics(archive, due, until_ms).await?;
     Ok(found)
 }
 
-/// The manifests go first, so that none names a missing segment. The mark goes last, so that an interrupted deletion goes on.
+/// Deletes the manifests first, so that none refers to a missing segment, and the mark last, so that an interrupted deletion
+/// continues.
 ///
-/// A topic with objects from after `until_ms` stays. Its mark may be from an earlier deletion, which a restored data folder undid.
-async fn delete_topic(archive: &Archive, id: Uuid, until_ms: i64) -> Result<()> {
-    let mut objects = archive.store.list(&archive.names.topic(id)).await?;
-    if objects.iter().any(|one| one.written_ms > until_ms) {
-        return Ok(());
+/// A restore writes its plan, and then checks that the topic still has a manifest or a backup (see
+/// [`write_plan`](crate::topic::write_plan)). This function deletes the manifests, and then checks for backups and plans. So either
+/// the restore is refused, or its segments are kept.
+///
+/// A topic with objects from after `until_ms` is kept. Its mark may be from an earlier deletion, which a restored data directory
+/// undid.
+async fn delete_topics(archive: &Archive, mut due: BTreeSet<Uuid>, until_ms: i64) -> Result<()> {
+    retain_unused(archive, &mut due, until_ms).await?;
+    for id in due.clone() {
+        let mut objects = archive.store.list(&archive.names.topic(id)).await?;
+        if objects.iter().any(|one| one.written_ms > until_ms) {
+            due.remove(&id);
+            continue;
+        }
+        objects.retain(is_any_manifest);
+        archive.delete_all(&objects).await?;
     }
-    objects.retain(|one| names::last_part(&one.name) != names::DELETED);
-    let (segments, manifests): (Vec<_>, Vec<_>) = objects
-        .into_iter()
-        .partition(|one| names::parse_segment(names::last_part(&one.name)).is_some());
-    archive.delete_all(&manifests).await?;
-    archive.delete_all(&segments).await?;
-    tracing::info!(event = "remote_topic_deleted", topic_id = %id, "the copies of a deleted topic were deleted");
-    Ok(archive.store.delete(&archive.names.deleted(id)).await?)
+    retain_unused(archive, &mut due, until_ms).await?;
+    for id in due {
+        let mut segments = archive.store.list(&archive.names.topic(id)).await?;
+        segments.retain(|one| is_segment(one) && one.written_ms <= until_ms);
+        archive.delete_all(&segments).await?;
+        tracing::info!(event = "remote_topic_deleted", topic_id = %id, "the copies of a deleted topic were deleted");
+        archive.store.delete(&archive.names.deleted(id)).await?;
+    }
+    Ok(())
+}
+
+/// Keeps the topics that no plan or backup refers to. They were deleted by `until_ms`, so later backups are not read.
+async fn retain_unused(
+    archive: &Archive,
+    topics: &mut BTreeSet<Uuid>,
+    until_ms: i64,
+) -> Result<()> {
+    if !topics.is_empty() {
+        let used = archive
+            .topics_in_backups(|it| it.kind == BackupKind::Plan || it.created_ms <= until_ms)
+            .await?;
+        topics.retain(|id| !used.contains(id));
+    }
+    Ok(())
 }
 
 /// Deletes old tails that add nothing to any manifest. A deleted topic has no leader that copies its last records into segments,

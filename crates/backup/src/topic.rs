@@ -1,7 +1,8 @@
 //! The plan for the restore of one topic into a running cluster.
 
 use dlog_metadata::MetadataImage;
-use dlog_remote::{PartitionCopy, TopicFacts};
+use dlog_objects::Listed;
+use dlog_remote::{BackupKind, PartitionCopy, TopicFacts, names};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -94,10 +95,10 @@ pub async fn find(
     })
 }
 
-/// Writes the plan for the new topic with this id, and returns its name.
+/// Writes the plan for the new topic with this id, and returns its name. From then on, the controller keeps the plan's segments.
 ///
 /// # Errors
-/// When the store fails.
+/// When the controller has begun to delete the segments, or the store fails.
 pub async fn write_plan(
     archive: &Archive,
     new_id: Uuid,
@@ -105,10 +106,39 @@ pub async fn write_plan(
     now_ms: i64,
 ) -> Result<String> {
     let plan = NewBackup::plan(plan_name(new_id), new_id, now_ms);
-    Ok(archive
+    let with_records = partitions.iter().find(|copy| !copy.pieces.is_empty());
+    let source = with_records.map(|copy| copy.id.topic);
+    let plan = archive
         .write_backup(plan, &MetadataImage::default(), partitions)
-        .await?
-        .name)
+        .await?;
+    if let Some(id) = source
+        && !is_retained(archive, id).await?
+    {
+        return Err(Error::NotFound(format!(
+            "the records of the topic with the id {id} have just expired: it was deleted longer ago than dlog.remote.delete.delay.ms"
+        )));
+    }
+    Ok(plan.name)
+}
+
+/// Whether a topic still has a manifest or a backup. The controller deletes these first, and then checks for plans.
+async fn is_retained(archive: &Archive, id: Uuid) -> Result<bool> {
+    let objects = archive.store.list(&archive.names.topic(id)).await?;
+    if objects.iter().any(is_any_manifest) {
+        return Ok(true);
+    }
+    let in_backups = archive.topics_in_backups(|it| it.kind != BackupKind::Plan);
+    Ok(in_backups.await?.contains(&id))
+}
+
+/// Whether an object of a topic is a segment.
+pub(crate) fn is_segment(object: &Listed) -> bool {
+    names::parse_segment(names::last_part(&object.name)).is_some()
+}
+
+/// Whether an object of a topic is a current or a lost manifest.
+pub(crate) fn is_any_manifest(object: &Listed) -> bool {
+    !is_segment(object) && names::last_part(&object.name) != names::DELETED
 }
 
 /// The name of the plan whose restore creates the topic with this id.

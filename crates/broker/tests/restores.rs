@@ -1,7 +1,11 @@
 //! Backups, the recovery of a lost cluster, and the restore of one topic.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::recovery::{Recovery, Request};
@@ -401,6 +405,72 @@ async fn a_plan_outlasts_the_wait_for_a_controller_even_with_a_short_delete_dela
             stays,
             "{now_ms} ms"
         );
+    }
+}
+
+/// A copy of the bucket, as it is at `at_ms`. Its requests take up to 20 ms.
+fn aged_copy(bucket: &Bucket, at_ms: i64, seed: u64) -> Store {
+    let time_ms = Arc::new(AtomicI64::new(now_ms()));
+    let clock = time_ms.clone();
+    let objects = SimObjects::new(seed, Arc::new(move || clock.load(Relaxed)));
+    for (name, bytes) in bucket.objects.objects() {
+        objects.tamper(&name, Some(bytes));
+    }
+    time_ms.store(at_ms, Relaxed);
+    objects.set_faults(SimFaults {
+        latency_ms: 10,
+        ..SimFaults::default()
+    });
+    Store::new("s3://bucket", objects)
+}
+
+/// Runs the controller's cleaning for a topic that was deleted long ago.
+async fn clean_expired(archive: &Archive, id: Uuid, now_ms: i64) {
+    let (owner, mut noticed) = (HastyOwner { now_ms }, [(id, 0)].into());
+    clean::backups(archive, &owner).await.unwrap();
+    clean::topics(archive, &owner, &mut noticed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_restore_of_an_expiring_topic_is_refused_or_keeps_its_segments() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    backup(&server, "expired").await;
+    let state = server.broker.state();
+    let (cluster, id) = (
+        &state.identity.cluster_id,
+        state.image().topic("t").unwrap().id,
+    );
+    server.broker.shutdown().await.unwrap();
+
+    tokio::time::pause();
+    let at_ms = now_ms() + 3_600_000;
+    for source in [Source::Deleted, Source::Backup("expired".to_owned())] {
+        let mut outcomes = BTreeSet::new();
+        for after_ms in (0..600).step_by(5) {
+            let archive = Archive::new(aged_copy(&bucket, at_ms, after_ms), cluster).unwrap();
+            let cleaning = async {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                clean_expired(&archive, id, at_ms).await;
+            };
+            let planning = async {
+                tokio::time::sleep(Duration::from_millis(after_ms)).await;
+                let found = topic::find(&archive, &MetadataImage::default(), "t", &source).await?;
+                let plan =
+                    topic::write_plan(&archive, Uuid::new_v4(), found.partitions.clone(), at_ms);
+                plan.await.map(|_| found.partitions)
+            };
+            let ((), planned) = tokio::join!(cleaning, planning);
+            outcomes.insert(planned.is_ok());
+            let missing = verify::incomplete(&archive, &planned.unwrap_or_default()).await;
+            assert_eq!(missing.unwrap(), [], "{source:?} after {after_ms} ms");
+
+            // The topic is deleted when the plan has expired.
+            clean_expired(&archive, id, at_ms + 3_600_000).await;
+            let left = archive.store.list(&archive.names.topic(id)).await;
+            assert!(left.unwrap().is_empty());
+        }
+        assert_eq!(outcomes, [false, true].into(), "{source:?}");
     }
 }
 
