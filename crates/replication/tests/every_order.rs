@@ -156,6 +156,32 @@ fn no_order_loses_a_record_when_one_disk_does() {
     }
 }
 
+#[test]
+fn no_order_loses_a_record_when_an_unreadable_replica_yields_to_a_shorter_one() {
+    use Step::*;
+    let crash = [
+        Append(0),
+        Flush(0),
+        Kill(1),
+        Kill(2),
+        FailReads(0),
+        Restart(0),
+        Restart(1),
+    ];
+    let crashed = [&COMMIT[..], &crash].concat();
+    let bounds = Bounds {
+        records: 2,
+        changes: 5,
+        repetitions: 0,
+        ..FAULTY_DISK
+    };
+    search(go(bounds, &crashed, None).1, 60_000).unwrap();
+
+    let elected = [&crashed[..], &[Learn(0), Vote(0), Vote(1), Tally]].concat();
+    let (steps, world) = go(bounds, &elected, None);
+    assert_eq!((steps, world.leader()), (elected.len(), Some(1)));
+}
+
 /// Steps that lead to a violation if the rule is disabled.
 fn steps_without(rule: Rule) -> Steps {
     use Step::*;

@@ -87,7 +87,8 @@ pub struct Bounds {
     pub disks: u8,
     /// Proposals that a leader sends again, because it got no answer.
     pub repetitions: u8,
-    /// Crashes that remove a flushed record unnoticed. With `None`, no replica is ever unverified, as in a cluster of mixed releases.
+    /// Crashes that remove a flushed record unnoticed, or make a log unreadable. With `None`, no replica is ever unverified, as in a
+    /// cluster of mixed releases.
     pub silent_losses: Option<u8>,
 }
 
@@ -119,6 +120,8 @@ pub enum Step {
     Restart(usize),
     /// Kills a node, and removes its last flushed record.
     Shorten(usize),
+    /// Kills a node. From then on, reads of its log fail.
+    FailReads(usize),
     Vote(usize),
     Tally,
     /// The controller stops waiting for votes.
@@ -248,6 +251,10 @@ impl World {
 
     fn known(&self, r: usize) -> &PartitionState {
         &self.images[self.replicas[r].image]
+    }
+
+    pub fn leader(&self) -> Option<usize> {
+        self.now().leader.map(replica)
     }
 
     pub fn violation(&self) -> Option<String> {
@@ -383,6 +390,7 @@ impl World {
         }
         if self.bounds.silent_losses > Some(0) && me.durable > 0 {
             steps.push((Step::Shorten(r), killed.with(|next| next.shorten(r))));
+            steps.push((Step::FailReads(r), killed.with(|next| next.fail_reads(r))));
         }
         steps.push((Step::Kill(r), killed));
     }

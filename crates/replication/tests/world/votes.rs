@@ -16,6 +16,8 @@ pub struct Voting {
     votes: [Option<(Origin, Vote)>; NODES],
     /// A verification that is on its way to the controller.
     verification: Option<(usize, Origin)>,
+    /// The replica that votes as one whose reads fail.
+    failing: Option<usize>,
 }
 
 impl World {
@@ -24,6 +26,11 @@ impl World {
         let me = &mut self.replicas[r];
         me.durable -= 1;
         me.log.truncate(me.durable);
+    }
+
+    pub(super) fn fail_reads(&mut self, r: usize) {
+        self.bounds.silent_losses = self.bounds.silent_losses.map(|left| left - 1);
+        self.voting.failing = Some(r);
     }
 
     pub(super) fn mark_unverified(&mut self, r: usize) {
@@ -110,7 +117,8 @@ impl World {
             Vote {
                 end,
                 epochs,
-                failing_high_watermark: None,
+                // The worst case: a replica that knows of no commit yields to any other.
+                failing_high_watermark: (self.voting.failing == Some(r)).then_some(0),
             },
         ));
     }
