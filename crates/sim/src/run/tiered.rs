@@ -11,6 +11,9 @@ use crate::machine::Machine;
 /// Time limit for the cleaning, in ms. A leader finds orphans in one of seven rounds, at random, and a round takes about 2 s.
 const CLEANING_TIMEOUT_MS: u64 = 360_000;
 
+/// Time limit for the deletion of a restore's plan, in ms. The plan is kept for ten minutes if the restored topic does not exist.
+const PLAN_TIMEOUT_MS: u64 = 660_000;
+
 impl World {
     /// Checks that the cluster offloads records. The last readers then get them from the store.
     pub(super) fn check_tiering(&mut self) -> Result<()> {
@@ -35,9 +38,15 @@ impl World {
     /// Waits until the store has only listed objects of tiered topics, and none of deleted ones.
     pub(super) fn wait_for_cleaning(&mut self) -> Result<()> {
         let names = self.names()?;
-        let cleaned = self.wait_at_most(CLEANING_TIMEOUT_MS, "cleaning", |run| {
-            Offloaded::find_unlisted(&*run.image()?, &run.bucket()?.objects(), &names)
-        });
+        let unlisted =
+            |run: &Self| Offloaded::find_unlisted(&*run.image()?, &run.bucket()?.objects(), &names);
+        // A plan keeps the deleted topic that it refers to.
+        let plans = format!("{}/restore-", names.backups());
+        self.wait_at_most(PLAN_TIMEOUT_MS, "deleting the plans of restores", |run| {
+            let mut objects = run.bucket()?.objects().into_keys();
+            Ok(unlisted(run)?.and_then(|_| objects.find(|name| name.starts_with(&plans))))
+        })?;
+        let cleaned = self.wait_at_most(CLEANING_TIMEOUT_MS, "cleaning", unlisted);
         cleaned.context("the store keeps an object that no manifest lists")
     }
 
