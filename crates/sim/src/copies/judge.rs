@@ -31,8 +31,10 @@ pub fn check(ledger: &Ledger, plan: &Plan, contents: &Contents) -> Result<()> {
     for (id, end) in &plan.ends {
         let committed = ledger.partition(*id).unwrap_or(&never_led);
         let (start, entries) = contents.get(id).unwrap_or(&nothing);
-        let name = ledger.topics.get(&id.topic).map_or("?", |it| &it.name);
-        let checked = check_partition(committed, entries, *start..*end);
+        let topic = ledger.topics.get(&id.topic);
+        let name = topic.map_or("?", |it| &it.name);
+        let end = topic.map_or(*end, |it| it.checked_end(id.partition, *end));
+        let checked = check_partition(committed, entries, *start..end);
         checked.with_context(|| format!("{name}-{}", id.partition))?;
     }
     if let Some(until_ms) = plan.complete_until_ms {

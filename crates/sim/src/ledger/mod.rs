@@ -56,12 +56,28 @@ pub struct Topic {
 impl Topic {
     /// The topic that a restore makes of this one. `ends` has the end of each partition.
     pub fn restored(&self, ends: impl Iterator<Item = (i32, i64)>, by: Feature) -> Self {
-        let restore = |(index, end)| Some((index, self.partitions.get(&index)?.restored(end)));
+        let restore = |(index, end)| {
+            let mut restored = self.partitions.get(&index)?.restored(end);
+            if self.checked_end(index, end) < end {
+                (restored.unseen_before, restored.allowed_start) = (end, end);
+            }
+            Some((index, restored))
+        };
         Self {
             name: self.name.clone(),
             partitions: ends.filter_map(restore).collect(),
             met: self.met.iter().chain([by]).collect(),
             ..Self::default()
+        }
+    }
+
+    /// The offset up to which the ledger checks a copy that ends at `end`. A leader may commit and upload records in the step in
+    /// which it learns that the topic is deleted.
+    pub(crate) fn checked_end(&self, index: i32, end: i64) -> i64 {
+        let known = self.partitions.get(&index).map_or(0, |it| it.end);
+        match self.is_deleted && end <= known + MAX_LAST_RECORDS {
+            true => end.min(known),
+            false => end,
         }
     }
 }
@@ -198,5 +214,20 @@ impl Ledger {
             );
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_records_of_a_deleted_topic_are_unchecked() {
+        let mut topic = Topic::default();
+        topic.partitions.entry(0).or_default().end = 10;
+        let checked = |topic: &Topic| [5, 13, 31].map(|end| topic.checked_end(0, end));
+        assert_eq!(checked(&topic), [5, 13, 31]);
+        topic.is_deleted = true;
+        assert_eq!(checked(&topic), [5, 10, 31]);
     }
 }
