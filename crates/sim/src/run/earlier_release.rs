@@ -10,6 +10,7 @@ use dlog_broker::cluster::{Command, Registration};
 use dlog_client::ConfigResource;
 use dlog_controller::elections::LostData;
 use dlog_metadata::MetadataImage;
+use dlog_metadata::configs::topic::needed_version;
 use dlog_metadata::record::VOTES_VERSION;
 use dlog_storage::disk::Disk as _;
 
@@ -37,6 +38,13 @@ fn earlier_registration(image: &MetadataImage, node_id: i32) -> Option<Registrat
 }
 
 impl World {
+    /// Whether the earlier release knows the settings of all topics. Otherwise the controller refuses its registration.
+    pub(super) fn admits_earlier_release(&self) -> Result<bool> {
+        let image = self.image()?;
+        let mut settings = image.topics().flat_map(|topic| topic.configs.iter());
+        Ok(settings.all(|(name, value)| needed_version(name, value) < Some(VOTES_VERSION)))
+    }
+
     /// See the module's documentation.
     pub(super) fn lose_records_under_earlier_release(&mut self, faulty: Node) -> Result<()> {
         // This keeps the node in the ISR while it is down.

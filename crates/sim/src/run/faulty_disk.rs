@@ -145,7 +145,7 @@ impl World {
                 self.take_replicas_offline(faulty)?;
                 self.restart_after_failed_calls(faulty)?;
             }
-            17 if is_cluster && !self.has(Feature::Journal) => {
+            17 if is_cluster && !self.has(Feature::Journal) && self.admits_earlier_release()? => {
                 self.lose_records_under_earlier_release(faulty)?;
             }
             18 if is_cluster => self.damage_compacted_segment()?,
