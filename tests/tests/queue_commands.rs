@@ -113,6 +113,17 @@ fn lag(cli: &Cli) -> serde_json::Value {
 }
 
 #[test]
+fn a_command_that_outlives_its_worker_reads_the_whole_value() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(folder.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    cli.run_with(&["produce", "jobs"], &vec![b'x'; 500_000])
+        .unwrap();
+    let output = exec(&cli, "kill -9 $PPID; wc -c", "-n 1").output().unwrap();
+    assert_eq!(str::from_utf8(&output.stdout).unwrap().trim(), "500000");
+}
+
+#[test]
 fn the_exit_code_of_a_command_decides_the_outcome() {
     let (_folder, _server, cli) = with_jobs();
     let create = "topic create dlq.jobs --config errors.deadletterqueue.group.enable=true";

@@ -9,9 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
-pub use linux::{LIMITS_MAPPINGS, end_with_parent, is_clock_synchronized};
+pub use linux::{LIMITS_MAPPINGS, anonymous_file, end_with_parent, is_clock_synchronized};
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
-pub use portable::{LIMITS_MAPPINGS, end_with_parent, is_clock_synchronized};
+pub use portable::{LIMITS_MAPPINGS, anonymous_file, end_with_parent, is_clock_synchronized};
 
 /// The name of this machine.
 pub fn host_name() -> String {

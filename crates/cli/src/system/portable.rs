@@ -1,5 +1,6 @@
 //! The functions of `linux` for other systems.
 
+use std::fs::File;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -9,6 +10,11 @@ pub const LIMITS_MAPPINGS: bool = false;
 
 /// Time between two checks whether the parent still runs.
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Creates a file without a name, in the temporary directory.
+pub fn anonymous_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
 
 /// Kills this process when the process that started it has ended. An orphan gets another parent.
 pub fn end_with_parent() -> io::Result<()> {

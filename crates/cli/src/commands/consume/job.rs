@@ -4,8 +4,10 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::FileExt as _;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, Command};
 
 use crate::commands::connection;
+use crate::system;
 
 /// The exit code that rejects a record: `EX_DATAERR` of sysexits.h.
 const REJECT_CODE: i32 = 65;
@@ -167,25 +170,18 @@ async fn execute(
     }
     // In its own process group, the command does not receive the terminal's Ctrl-C.
     shell.process_group(0);
-    let mut child = shell.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let input = input(delivery.record.value.as_deref().unwrap_or_default())?;
+    let mut child = shell.stdin(input).stderr(Stdio::piped()).spawn()?;
     let mut processes = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
-    let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
-    let writing = async {
-        if let (Some(mut stdin), Some(value)) = (stdin, &delivery.record.value) {
-            // The command need not read its input.
-            let _ = stdin.write_all(value).await;
-        }
-        std::future::pending::<Infallible>().await
-    };
+    let stderr = child.stderr.take();
     let mut last_line = LastLine::default();
     let status = {
-        let (mut writing, mut is_copied) = (pin!(writing), false);
+        let mut is_copied = false;
         let mut copying = pin!(copy_stderr(stderr, &mut last_line));
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status?,
                 () = &mut copying, if !is_copied => is_copied = true,
-                never = &mut writing => match never {},
             }
         };
         processes.0 = None;
@@ -195,6 +191,13 @@ async fn execute(
         status
     };
     Ok((status, last_line.text()))
+}
+
+/// The standard input of a job. With a pipe, a command that outlives a killed worker would process a truncated value.
+fn input(value: &[u8]) -> io::Result<File> {
+    let file = system::anonymous_file()?;
+    file.write_all_at(value, 0)?;
+    Ok(file)
 }
 
 /// The environment variables of a job. A variable without a value is not set.
