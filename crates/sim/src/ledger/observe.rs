@@ -151,7 +151,14 @@ impl Ledger {
                 let Ok(log) = partition.log() else { continue };
                 let (id, index) = (PartitionId::from(partition.key()), partition.index);
                 let known = topic.partitions.entry(index).or_default();
-                if log.high_watermark() > known.end && partition.leads() {
+                let node = server.state.node_id();
+                if partition.leads() {
+                    known.last_led_ms.insert(node, self.now_ms);
+                }
+                // A leader may commit records in the step in which it learns that it was replaced.
+                if log.high_watermark() > known.end
+                    && known.last_led_ms.get(&node) >= Some(&(self.now_ms - 1))
+                {
                     let (from, new) = match known.read_new(log) {
                         // The records are read after the repair, or from the next leader.
                         Err(_) if server.is_damaged => continue,
@@ -176,7 +183,7 @@ impl Ledger {
                     known.local_start = known.local_start.max(log.local_start_offset());
                     topic.met.extend([Feature::Tiering]);
                 }
-                let (node, offset) = (server.state.node_id(), log.log_start_offset());
+                let offset = log.log_start_offset();
                 if offset > known.allowed_start && offset <= known.end {
                     starts.push(Start { id, node, offset });
                 }

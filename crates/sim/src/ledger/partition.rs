@@ -33,6 +33,8 @@ pub struct Committed {
     pub unseen_before: i64,
     /// Compaction may have seen the records before this offset.
     pub compactable_end: i64,
+    /// The last step in which each node was the leader, in Unix ms.
+    pub(super) last_led_ms: BTreeMap<i32, i64>,
     /// The highest local start that a replica has had.
     pub(super) local_start: i64,
     /// The records that compaction has removed from all replicas, each with the time at which that was seen, in Unix ms.
