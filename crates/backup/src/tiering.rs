@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use crate::archive::{Archive, all};
 use crate::error::{Error, Result};
+use crate::topic::{is_segment, segment_name};
 
 /// The objects of a partition, for the repair of its manifest.
 #[derive(Debug, Default)]
@@ -59,7 +60,7 @@ impl Archive {
     /// When the store fails.
     pub async fn has_segments(&self, id: PartitionId) -> Result<bool> {
         let objects = self.store.list(&self.names.partition(id)).await?;
-        Ok(objects.iter().any(|object| name_of(object).is_some()))
+        Ok(objects.iter().any(is_segment))
     }
 
     /// The manifests of a topic that has no mark of its deletion, if one of them has released or held segments. One that cannot be
@@ -159,7 +160,9 @@ impl Archive {
             let is_own = archive.names == self.names;
             let lender = (!is_own).then(|| Arc::from(archive.names.cluster()));
             let objects = self.store.list(&archive.names.partition(id)).await?;
-            let segments = objects.iter().filter_map(|it| Some((it, name_of(it)?)));
+            let segments = objects
+                .iter()
+                .filter_map(|it| Some((it, segment_name(it)?)));
             let reads = segments.map(async |(object, name)| {
                 Ok((name, object.size_bytes, self.describe(object, name).await?))
             });
@@ -253,10 +256,6 @@ impl Archive {
         }
         Ok(manifests)
     }
-}
-
-fn name_of(object: &Listed) -> Option<SegmentName> {
-    names::parse_segment(names::last_part(&object.name))
 }
 
 fn is_lost(object: &Listed) -> bool {

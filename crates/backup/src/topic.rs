@@ -2,7 +2,7 @@
 
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
-use dlog_remote::{BackupKind, PartitionCopy, TopicFacts, names};
+use dlog_remote::{BackupKind, PartitionCopy, SegmentName, TopicFacts, names};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -131,9 +131,14 @@ async fn is_retained(archive: &Archive, id: Uuid) -> Result<bool> {
     Ok(in_backups.await?.contains(&id))
 }
 
+/// The name of an object of a topic, if it is a segment.
+pub(crate) fn segment_name(object: &Listed) -> Option<SegmentName> {
+    names::parse_segment(names::last_part(&object.name))
+}
+
 /// Whether an object of a topic is a segment.
 pub(crate) fn is_segment(object: &Listed) -> bool {
-    names::parse_segment(names::last_part(&object.name)).is_some()
+    segment_name(object).is_some()
 }
 
 /// Whether an object of a topic is a current or a lost manifest.
