@@ -5,6 +5,7 @@
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages`
 //! says which changes they bear; its samples show what they read.
 
+mod epochs;
 mod ranks;
 mod target;
 mod unverified;
@@ -368,8 +369,9 @@ impl Command {
     pub(crate) fn plan(&self, planner: &Planner<'_>) -> Plan {
         self.check_target(planner.image)?;
         let (mut records, answer) = self.plan_unranked(planner)?;
+        let epochs = epochs::RequiredEpochs::of(planner.image, self, &records);
         ranks::adjust(planner, self, &mut records);
-        unverified::adjust(planner, self, &mut records);
+        unverified::adjust(planner, self, &epochs, &mut records);
         Ok((records, answer))
     }
 

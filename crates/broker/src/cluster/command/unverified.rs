@@ -12,6 +12,7 @@ use dlog_replication::Rank;
 use dlog_replication::election::{self, Ballot, ElectionRules, ReplicaStatus};
 use dlog_storage::planted::{Fault, is_planted};
 
+use super::epochs::RequiredEpochs;
 use super::{Command, Registration, is_relaxed};
 use crate::cluster::message::votes::{PartitionEpoch, Verification, VotingRound};
 use crate::cluster::moves::{Changes, Election};
@@ -99,7 +100,12 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
 }
 
 /// Restricts the planned changes of partitions, and adds the records that keep the flags of replicas up to date.
-pub(super) fn adjust(planner: &Planner<'_>, command: &Command, records: &mut Vec<MetadataRecord>) {
+pub(super) fn adjust(
+    planner: &Planner<'_>,
+    command: &Command,
+    epochs: &RequiredEpochs,
+    records: &mut Vec<MetadataRecord>,
+) {
     let before = planner.image;
     let concerns_replicas = |record: &MetadataRecord| {
         matches!(
@@ -128,6 +134,7 @@ pub(super) fn adjust(planner: &Planner<'_>, command: &Command, records: &mut Vec
         let plan = Plan {
             planner,
             command,
+            epochs,
             after: &after,
         };
         let restricted = plan.restrict(changed_partitions(records), &mut flags);
@@ -230,6 +237,7 @@ fn flag_restarted(image: &MetadataImage, new: &Registration, flags: &mut Replica
 struct Plan<'a> {
     planner: &'a Planner<'a>,
     command: &'a Command,
+    epochs: &'a RequiredEpochs,
     after: &'a MetadataImage,
 }
 
@@ -270,7 +278,8 @@ impl Plan<'_> {
                 has_lost_log: without_log == Some(node) || is_planted(Fault::ShrinkToUnverified),
             };
             let min_insync = || self.planner.min_insync(topic, planned);
-            let next = election::restrict(before, planned, min_insync, status);
+            let mut next = election::restrict(before, planned, min_insync, status);
+            self.epochs.apply(key, &mut next);
             if next != *planned {
                 restricted.insert(key, next);
             }

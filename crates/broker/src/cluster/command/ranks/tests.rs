@@ -1,4 +1,5 @@
 use dlog_controller::elections::LostData;
+use dlog_metadata::record::VOTES_VERSION;
 use dlog_metadata::verdicts::{Sign, Stage};
 use dlog_replication::Leadership;
 use dlog_storage::disk::{SplitMix, each_seed};
@@ -66,6 +67,10 @@ impl World {
     }
 
     fn restart(&mut self, node_id: i32, folder: u128, reads: u32) {
+        self.start(node_id, folder, reads, true);
+    }
+
+    fn start(&mut self, node_id: i32, folder: u128, reads: u32, stopped_cleanly: bool) {
         self.run(&Command::Register(Registration {
             cluster_id: "cluster".to_owned(),
             node_id,
@@ -77,7 +82,7 @@ impl World {
             lost: LostData::Nothing,
             runs: None,
             replaces: None,
-            stopped_cleanly: true,
+            stopped_cleanly,
             lost_besides_metadata: None,
         }));
         self.change_life(node_id, BrokerLife::Active);
@@ -193,6 +198,50 @@ fn a_broken_replica_does_not_get_the_leadership_back() {
     });
     world.settle();
     assert_eq!(world.led(), (1, vec![1, 2]));
+}
+
+/// Node 1 leads although its disk is full, because node 2 is unverified. Node 3 is outside the ISR.
+fn degraded_leader_with_unverified_follower() -> World {
+    let mut world = World::new(&[1, 2, 3]);
+    for node in 1..=5 {
+        world.restart(node, 7, VOTES_VERSION);
+        world.settle();
+    }
+    world.restart(3, 7, VOTES_VERSION);
+    world.start(2, 7, VOTES_VERSION, false);
+    world.judge(1, FULL, Stage::Degraded);
+    assert_eq!(world.led(), (1, vec![1, 2]));
+    world
+}
+
+#[test]
+fn an_ineligible_proposal_raises_the_partition_epoch_when_a_degraded_leader_must_stay() {
+    let mut world = degraded_leader_with_unverified_follower();
+    let proposal = world.proposal().unwrap();
+    world.restart(3, 7, VOTES_VERSION);
+    let before = world.now();
+    world.run(&proposal);
+    let expected = PartitionState {
+        partition_epoch: before.partition_epoch + 1,
+        ..before
+    };
+    assert_eq!(world.now(), expected);
+}
+
+#[test]
+fn the_reports_of_a_replaced_replica_expire_when_a_degraded_leader_must_stay() {
+    let mut world = degraded_leader_with_unverified_follower();
+    let before = world.now();
+    world.run(&Command::ReplaceReplica {
+        node: 3,
+        partition: (Uuid::nil(), 0),
+    });
+    assert_eq!(world.led(), (1, vec![1, 2]));
+    assert_eq!(world.now().leader_epoch, before.leader_epoch + 1);
+    let replaced = world.now();
+    world.run(&Command::ApplyVerdicts);
+    world.run(&PREFERRED);
+    assert_eq!(world.now(), replaced);
 }
 
 #[test]
