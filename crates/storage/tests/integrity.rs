@@ -98,6 +98,32 @@ fn each_flipped_bit_is_found_and_repaired_with_one_batch() {
     assert_eq!(sound_batches(&log, 0, 1 << 20).unwrap(), sound);
 }
 
+/// The holes end at offset 21, so a batch with a lower offset leaves a gap that compaction cannot have made.
+#[test]
+fn a_batch_that_has_moved_into_a_compacted_range_is_found() {
+    for offsets in [&[21_i64][..], &[21, 22]] {
+        let disk = SimDisk::new();
+        let log = open(&disk);
+        log.follow(0).unwrap();
+        log.allow_holes_before(21).unwrap();
+        for offset in offsets {
+            let mut batch = BatchBuilder::new();
+            batch.push(1, None, Some(b"value"), &[]).unwrap();
+            let mut bytes = batch.build().unwrap().to_vec();
+            bytes[..8].copy_from_slice(&offset.to_be_bytes());
+            let mode = AppendMode::Follower { leader_epoch: 0 };
+            log.append_batches(bytes.into(), mode).unwrap();
+        }
+        log.checkpoint().unwrap();
+        assert_eq!(damage(&log), None);
+        for bit in 0..64 {
+            flip(&disk, &segment(), bit);
+            assert!(damage(&log).is_some(), "{offsets:?}, bit {bit}");
+            flip(&disk, &segment(), bit);
+        }
+    }
+}
+
 #[test]
 fn a_batch_with_known_damage_is_not_served() {
     let (disk, log) = replica(&[0, 0, 0]);

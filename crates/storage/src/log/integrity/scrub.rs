@@ -151,17 +151,22 @@ impl Scrub {
             let both = epochs.epoch_at(frame.base_offset).zip(frame.batch.as_ref());
             both.is_some_and(|(known, batch)| ![known, -1].contains(&batch.partition_leader_epoch))
         };
+        // Holes may end within the segment. A read fails at each gap after them.
+        let is_invalid_gap = |gap: Range<i64>| !gap.is_empty() && !log.may_have_holes(gap.end - 1);
         let (limit, mut batch_bytes) = (self.position + self.step_bytes, 0);
         // A batch that crosses the limit needs another read. The size of the previous batch predicts that.
         while self.position + batch_bytes <= limit {
             let is_complete = if is_contiguous {
                 self.next_offset == end
             } else {
-                self.position == size
+                self.position == size && !is_invalid_gap(self.next_offset..end)
             };
             let reason = match walker.step().context("read", path)? {
                 Step::Frame(frame) if frame.last_offset >= end => {
                     "a batch has offsets beyond its segment".to_owned()
+                }
+                Step::Frame(frame) if is_invalid_gap(self.next_offset..frame.base_offset) => {
+                    "offsets are missing before a batch".to_owned()
                 }
                 Step::Frame(frame) if has_wrong_epoch(&frame) => {
                     "a batch has the wrong leader epoch".to_owned()
