@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 
 use super::authorized;
-use super::metadata::reachable_brokers;
+use super::endpoints::reachable_brokers;
 use crate::context::Context;
 
 /// The request asks for brokers; controllers are not reachable by clients (KIP-919).

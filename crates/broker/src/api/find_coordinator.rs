@@ -7,7 +7,7 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::metadata::endpoint_for;
+use super::endpoints::endpoint_for;
 use crate::access::Rights;
 use crate::context::Context;
 use crate::identity::parse_kafka_uuid;

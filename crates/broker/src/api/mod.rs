@@ -27,6 +27,7 @@ pub mod describe_transactions;
 mod described_group;
 pub mod elect_leaders;
 pub mod end_txn;
+mod endpoints;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod incremental_alter_configs;

@@ -1,10 +1,10 @@
 //! The API for operators: checks the caller's rights, and then answers a [`Question`] or makes its change.
 
 mod acls;
+mod forward;
 
 use std::time::Duration;
 
-use dlog_protocol::{FieldReader, RequestHead};
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::acl_warnings::acl_warnings;
 use kafka_protocol::ResponseError;
@@ -16,20 +16,13 @@ use crate::cluster::{Answer, Command, SecurityChange};
 use crate::context::Context;
 use crate::mirror::{MirrorReply, MirrorTask};
 use crate::net::clients;
-use crate::observe::admin::{FurtherQuestion, FurtherReply, KEY, Question, Reply};
-use crate::observe::offline;
+use crate::observe::admin::{FurtherQuestion, FurtherReply, Question, Reply};
 use crate::observe::registry::RegistryRequest;
+use crate::observe::{offline, verify};
 use crate::topics::TopicError;
 
 /// Time limit of other nodes for their clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The correlation id and the question of a frame, if it is a request of this API.
-pub(crate) fn request_in(frame: &[u8]) -> Option<(i32, &[u8])> {
-    let mut fields = FieldReader::plain(frame);
-    let head = RequestHead::read(&mut fields).ok()?;
-    (head.key == KEY).then(|| (head.correlation_id, fields.rest()))
-}
 
 fn refused(error: TopicError) -> Reply {
     let TopicError { code, message } = error;
@@ -39,6 +32,9 @@ fn refused(error: TopicError) -> Reply {
 
 /// Answers an operator.
 pub(crate) async fn answer(ctx: &Context, question: &[u8]) -> Vec<u8> {
+    if let Some(answer) = forward::if_outdated(ctx, question).await {
+        return answer.to_vec();
+    }
     let answered = match serde_json::from_slice(question) {
         Ok(question) => match check_permission(ctx, &question) {
             Ok(()) => Ok(encode(&reply(ctx, question).await)),
@@ -218,7 +214,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
             partition,
             from,
         } => {
-            let verified = cluster.verify(state, &topic, partition, from).await;
+            let verified = verify::replicas(state, &topic, partition, from).await;
             // A partition is compared in pieces. The first one has the line.
             if from <= 0 && verified.is_ok() {
                 let change = format!("began to verify and repair {topic}-{partition}");

@@ -25,16 +25,17 @@ use super::frame::{FrameBuffer, FrameError};
 use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::reply::{Outcome, Reply};
 use super::transport::Transport;
-use super::{ConnectionInfo, Next, outdated, request_time, writer};
+use super::{ConnectionInfo, Next, outdated, request_quota, writer};
 use crate::api::served::SERVED;
 use crate::api::{self, operator};
+use crate::cluster::message::OPERATOR_KEY;
 use crate::context::Context;
 use crate::metrics::{RequestTimer, Waits};
 use crate::request_id;
 use crate::state::BrokerState;
 use dlog_protocol::frame::frame_prefix;
 use dlog_protocol::newer::{ExtraApi, ExtraRequest, UnregisterController};
-use dlog_protocol::{ProtocolError, RawRequest, RequestHead, parse_request};
+use dlog_protocol::{FieldReader, ProtocolError, RawRequest, RequestHead, parse_request};
 
 /// How long an empty receive buffer is kept. An active client sends its next request within this time and
 /// needs no new buffer.
@@ -259,7 +260,7 @@ impl Reading<'_> {
                 Box::pin(self.hold(&raw, delay, queued_since)).await?;
             }
         }
-        if outdated::restricts(&self.state.cluster.gate, &self.info) {
+        if self.info.is_restricted_by(&self.state.cluster.gate) {
             self.check_while_outdated(&raw)?;
         }
         let timer = self.state.metrics.request(raw.api);
@@ -320,7 +321,7 @@ impl Reading<'_> {
                 version,
                 client_id.cloned().or_else(first_id),
             );
-            request_time::charge(&ctx, key, outcome);
+            request_quota::charge(&ctx, key, outcome);
         }
     }
 
@@ -355,7 +356,7 @@ impl Reading<'_> {
         replies: &mpsc::Sender<Box<Queued>>,
     ) -> Result<(), Ended> {
         self.trusted = true;
-        if outdated::restricts(&self.state.cluster.gate, &self.info) {
+        if self.info.is_restricted_by(&self.state.cluster.gate) {
             return Err(self.end_at_once());
         }
         let timer = RequestTimer::of_key(raw.api.key);
@@ -396,19 +397,19 @@ impl Reading<'_> {
             let context = Context::new(self.state.clone(), self.info.clone(), 0, client_id);
             (self.state.metrics.request(ApiKey::Envelope), context)
         };
-        let (timer, mut outcome) =
-            if let Some((correlation_id, question)) = operator::request_in(frame) {
-                let (timer, context) = begin(None);
-                let answer = Box::pin(outdated::answer_operator(&context, question));
-                let answer = self.with_id(correlation_id, answer).await;
-                (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
-            } else if let Some(request) = UnregisterController::parse(frame)? {
-                let (timer, context) = begin(request.client_id.clone());
-                let response = api::voters::unregister_controller(&context, &request)?;
-                (timer, Outcome::Ready(Reply::bytes(response)))
-            } else {
-                return Ok(None);
-            };
+        let (timer, mut outcome) = if let Some((correlation_id, question)) = operator_request(frame)
+        {
+            let (timer, context) = begin(None);
+            let answer = Box::pin(operator::answer(&context, question));
+            let answer = self.with_id(correlation_id, answer).await;
+            (timer, Outcome::Ready(own_reply(correlation_id, &answer)?))
+        } else if let Some(request) = UnregisterController::parse(frame)? {
+            let (timer, context) = begin(request.client_id.clone());
+            let response = api::voters::unregister_controller(&context, &request)?;
+            (timer, Outcome::Ready(Reply::bytes(response)))
+        } else {
+            return Ok(None);
+        };
         self.charge_time((ApiKey::Envelope as i16, 0), None, &mut outcome);
         Ok(Some(Queued::new(outcome, timer, self.backlog)))
     }
@@ -552,6 +553,13 @@ impl Reading<'_> {
             }
         }
     }
+}
+
+/// The correlation id and the question of a frame, if it is a request of the API for operators.
+fn operator_request(frame: &[u8]) -> Option<(i32, &[u8])> {
+    let mut fields = FieldReader::plain(frame);
+    let head = RequestHead::read(&mut fields).ok()?;
+    (head.key == OPERATOR_KEY).then(|| (head.correlation_id, fields.rest()))
 }
 
 /// The frame of an answer that is not a Kafka message.

@@ -23,6 +23,7 @@ mod ranges;
 pub mod refused_batches;
 pub(crate) mod registry;
 pub mod reply;
+mod request_quota;
 mod request_time;
 pub(crate) mod transport;
 mod usage;
@@ -41,6 +42,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Protocol;
+use crate::gate::{ClientGate, GateState};
 pub use fetches::FetchNotes;
 use usage::{Meter, UsedTopics};
 
@@ -124,6 +126,15 @@ impl ConnectionInfo {
         static NOBODY: LazyLock<Caller> =
             LazyLock::new(|| Caller::new(Principal::Anonymous, Ipv4Addr::UNSPECIFIED.into()));
         self.caller.get().unwrap_or(&NOBODY)
+    }
+
+    /// Whether this connection may send only the few requests that a node with outdated metadata handles. Other nodes are exempt,
+    /// because they choose the target of a request from their own metadata.
+    #[inline]
+    pub(crate) fn is_restricted_by(&self, gate: &ClientGate) -> bool {
+        gate.state() != GateState::Open
+            && (*self.caller().principal() != Principal::Node
+                || self.is_for_client.load(Ordering::Relaxed))
     }
 
     /// Ends the connection, without executing further requests that have arrived.

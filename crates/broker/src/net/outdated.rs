@@ -3,37 +3,12 @@
 //! Each other request ends its connection. An error code would not do: replies leave in order, so it could wait behind a write that
 //! never ends. A client would also keep its idle connection, and ask it for the metadata again.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use bytes::Bytes;
 use dlog_metadata::MetadataImage;
 use dlog_protocol::{ProtocolError, RawRequest};
-use dlog_security::Principal;
-use dlog_security::acl::{Operation, Resource};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::{
     ApiKey, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
 use uuid::Uuid;
-
-use super::ConnectionInfo;
-use crate::api::operator;
-use crate::cluster::Cluster;
-use crate::context::Context;
-use crate::gate::{ClientGate, GateState};
-use crate::observe::admin::{KEY, Question};
-
-/// Time limit of other nodes for the question of an operator.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Whether the rules of this module apply to a connection. Nodes choose the target of a request by their own metadata.
-pub(super) fn restricts(gate: &ClientGate, connection: &ConnectionInfo) -> bool {
-    gate.state() != GateState::Open
-        && (*connection.caller().principal() != Principal::Node
-            || connection.is_for_client.load(Ordering::Relaxed))
-}
 
 /// Whether a node with these outdated metadata answers a request.
 pub(super) fn may_answer(
@@ -95,50 +70,6 @@ fn has_no_successor(
     partition.is_some_and(|it| it.leader == Some(node) && it.isr.len() == 1)
 }
 
-/// Answers an operator. An outdated node gets the state of the cluster from another node: it would report a lost majority itself.
-pub(super) async fn answer_operator(ctx: &Context, question: &[u8]) -> Vec<u8> {
-    let cluster = &ctx.state.cluster;
-    let is_forwarded = restricts(&cluster.gate, &ctx.connection)
-        && asks_for_state(question)
-        && ctx.rights().may(Operation::Describe, Resource::CLUSTER);
-    if is_forwarded
-        && let Ok(Some(answer)) =
-            tokio::time::timeout(FORWARD_TIMEOUT, forward(cluster, question)).await
-    {
-        return answer.to_vec();
-    }
-    operator::answer(ctx, question).await
-}
-
-/// Whether a question only reads the state of the cluster. *Its answer must need no other right than DESCRIBE on the cluster.*
-fn asks_for_state(question: &[u8]) -> bool {
-    matches!(
-        serde_json::from_slice(question),
-        Ok(Question::Status | Question::SafeToStop { .. })
-    )
-}
-
-/// The first answer of a healthy node.
-async fn forward(cluster: &Cluster, question: &[u8]) -> Option<Bytes> {
-    let sick = cluster.watchdog.findings();
-    let mut answers = FuturesUnordered::new();
-    for (node, _) in cluster.other_addresses() {
-        if !sick.contains_key(&node) {
-            answers.push(ask(cluster, node, Bytes::copy_from_slice(question)));
-        }
-    }
-    loop {
-        if let Some(answer) = answers.next().await? {
-            return Some(answer);
-        }
-    }
-}
-
-async fn ask(cluster: &Cluster, node: i32, question: Bytes) -> Option<Bytes> {
-    let lane = cluster.lane(node).await.ok()?;
-    lane.call_own(KEY, question).await.ok()
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
@@ -198,13 +129,5 @@ mod tests {
             let fetch = FetchRequest::default().with_topics(vec![read]);
             assert_eq!(is_answered(&fetch, 12), indexes == [0], "{indexes:?}");
         }
-    }
-
-    #[test]
-    fn only_questions_about_the_state_are_forwarded() {
-        let is_forwarded = |it: Question| asks_for_state(&serde_json::to_vec(&it).unwrap());
-        assert!(is_forwarded(Question::Status));
-        assert!(is_forwarded(Question::SafeToStop { node: 1 }));
-        assert!(!is_forwarded(Question::Rebalance));
     }
 }

@@ -223,7 +223,10 @@ pub enum FurtherReply {
 
 #[cfg(test)]
 mod tests {
+    use dlog_messages::check;
+
     use super::*;
+    use crate::mirror::MirrorTask;
 
     #[test]
     fn a_mirror_asks_its_source_as_an_operator_does() {
@@ -234,5 +237,14 @@ mod tests {
             request,
             serde_json::to_string(&Question::Mirror(question)).unwrap()
         );
+    }
+
+    #[test]
+    fn dlog_cluster_of_released_versions_reads_these_answers_and_asks_these_questions() {
+        check::<Question>("Question");
+        check::<MirrorTask>("MirrorTask");
+        check::<Reply>("Reply");
+        check::<FurtherQuestion>("FurtherQuestion");
+        check::<FurtherReply>("FurtherReply");
     }
 }

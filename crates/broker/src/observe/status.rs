@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use dlog_backup::recovered_metadata::{PROBE_TOPIC, is_internal};
 use dlog_controller::elections::MinInsync;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, verdicts};
@@ -12,9 +13,8 @@ use dlog_view::replica_counts::{highest_factor, with_fewer_replicas};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bracketed;
+use crate::cluster::message::Offline;
 use crate::cluster::plan::DEFAULT_REPLICAS;
-use crate::internal_topics::{PROBE_TOPIC, is_internal};
-use crate::observe::offline::Offline;
 
 /// Maximum number of partitions that are named in an answer; the others are counted.
 const MAX_EXAMPLES: usize = 20;

@@ -134,176 +134,176 @@ fn difference(right: &Sum, read: &Read) -> Option<String> {
     }
 }
 
-impl Cluster {
-    /// Compares the replicas of a partition from an offset on.
-    ///
-    /// # Errors
-    /// If the partition does not exist or has no leader.
-    pub(crate) async fn verify(
-        &self,
-        state: &Arc<BrokerState>,
-        name: &str,
-        partition: i32,
-        from: i64,
-    ) -> Result<Verified, TopicError> {
-        if !self.catch_up().await {
-            let message = "no controller responds, so the in-sync replicas are not known";
-            return Err(TopicError::new(ResponseError::RequestTimedOut, message));
-        }
-        let image = self.image();
-        let topic = image.topic(name);
-        let found = topic.and_then(|topic| Some((topic.id, topic.partition(partition)?)));
-        let (topic, now) = found.ok_or_else(|| {
-            let message = format!("there is no partition {name}-{partition}");
-            TopicError::new(ResponseError::UnknownTopicOrPartition, message)
-        })?;
-        let leader = now.leader.ok_or_else(|| {
-            let message = format!("{name}-{partition} has no leader");
-            TopicError::new(ResponseError::LeaderNotAvailable, message)
-        })?;
-        let to = None;
-        let mut piece = RecordRange {
-            topic,
-            partition,
-            from,
-            to,
-        };
-        let right = match self.read_at(state, leader, &piece).await {
-            Read::Sum(sum) => sum,
-            Read::Damaged(reason) => {
-                let node = leader;
-                return Ok(Verified {
-                    // The client repeats the range until the leader is repaired or replaced, which needs another replica.
-                    next: (now.replicas.len() > 1).then_some(from),
-                    bytes: 0,
-                    findings: vec![Finding {
-                        node,
-                        is_damaged: true,
-                        reason,
-                    }],
-                });
-            }
-            Read::Nothing(reason) => {
-                let message = format!("node {leader} cannot read {name}-{partition}: {reason}");
-                return Err(TopicError::new(ResponseError::LeaderNotAvailable, message));
-            }
-        };
-        (piece.from, piece.to) = (right.from, Some(right.to));
-        let others = now.isr.iter().copied().filter(|node| *node != leader);
-        let compared = others.map(|node| self.compare(state, (leader, node), &right, &piece, now));
-        let mut compared: Vec<_> = join_all(compared).await.into_iter().flatten().collect();
-        // Each follower of the majority blames the leader.
-        compared.dedup();
-        let behind = now.settled().filter(|node| !now.isr.contains(node));
-        let behind = behind.map(|node| Finding {
-            node,
-            is_damaged: false,
-            reason: "not compared, as it is not in sync".to_owned(),
-        });
-        Ok(Verified {
-            next: (right.to > right.from).then_some(right.to),
-            bytes: right.bytes,
-            findings: compared.into_iter().chain(behind).collect(),
-        })
+/// Compares the replicas of a partition from an offset on.
+///
+/// # Errors
+/// If the partition does not exist or has no leader.
+pub(crate) async fn replicas(
+    state: &Arc<BrokerState>,
+    name: &str,
+    partition: i32,
+    from: i64,
+) -> Result<Verified, TopicError> {
+    if !state.cluster.catch_up().await {
+        let message = "no controller responds, so the in-sync replicas are not known";
+        return Err(TopicError::new(ResponseError::RequestTimedOut, message));
     }
+    let image = state.cluster.image();
+    let topic = image.topic(name);
+    let found = topic.and_then(|topic| Some((topic.id, topic.partition(partition)?)));
+    let (topic, now) = found.ok_or_else(|| {
+        let message = format!("there is no partition {name}-{partition}");
+        TopicError::new(ResponseError::UnknownTopicOrPartition, message)
+    })?;
+    let leader = now.leader.ok_or_else(|| {
+        let message = format!("{name}-{partition} has no leader");
+        TopicError::new(ResponseError::LeaderNotAvailable, message)
+    })?;
+    let to = None;
+    let mut piece = RecordRange {
+        topic,
+        partition,
+        from,
+        to,
+    };
+    let right = match read_at(state, leader, &piece).await {
+        Read::Sum(sum) => sum,
+        Read::Damaged(reason) => {
+            let node = leader;
+            return Ok(Verified {
+                // The client repeats the range until the leader is repaired or replaced, which needs another replica.
+                next: (now.replicas.len() > 1).then_some(from),
+                bytes: 0,
+                findings: vec![Finding {
+                    node,
+                    is_damaged: true,
+                    reason,
+                }],
+            });
+        }
+        Read::Nothing(reason) => {
+            let message = format!("node {leader} cannot read {name}-{partition}: {reason}");
+            return Err(TopicError::new(ResponseError::LeaderNotAvailable, message));
+        }
+    };
+    (piece.from, piece.to) = (right.from, Some(right.to));
+    let others = now.isr.iter().copied().filter(|node| *node != leader);
+    let compared = others.map(|node| compare(state, (leader, node), &right, &piece, now));
+    let mut compared: Vec<_> = join_all(compared).await.into_iter().flatten().collect();
+    // Each follower of the majority blames the leader.
+    compared.dedup();
+    let behind = now.settled().filter(|node| !now.isr.contains(node));
+    let behind = behind.map(|node| Finding {
+        node,
+        is_damaged: false,
+        reason: "not compared, as it is not in sync".to_owned(),
+    });
+    Ok(Verified {
+        next: (right.to > right.from).then_some(right.to),
+        bytes: right.bytes,
+        findings: compared.into_iter().chain(behind).collect(),
+    })
+}
 
-    /// Compares an in-sync replica with its leader. `now` is the partition in the metadata that the comparison is based on.
-    async fn compare(
-        &self,
-        state: &Arc<BrokerState>,
-        (leader, node): (i32, i32),
-        right: &Sum,
-        piece: &RecordRange,
-        now: &PartitionState,
-    ) -> Option<Finding> {
-        let finding = |is_damaged, reason| {
-            Some(Finding {
-                node,
-                is_damaged,
-                reason,
-            })
-        };
-        let unread = |reason: &str| finding(false, format!("not compared: {reason}"));
-        match self.read_at(state, node, piece).await {
-            Read::Nothing(reason) => return unread(&reason),
-            // The node repairs its replica itself.
-            Read::Damaged(reason) => return finding(true, reason),
-            read => drop(difference(right, &read)?),
-        }
-        // Records may have been deleted between the two reads, so read both again.
-        let right = match self.read_at(state, leader, piece).await {
-            Read::Sum(right) => right,
-            Read::Damaged(reason) | Read::Nothing(reason) => return unread(&reason),
-        };
-        let read = self.read_at(state, node, piece).await;
-        if let Read::Nothing(reason) = &read {
-            return unread(reason);
-        }
-        let reason = difference(&right, &read)?;
-        // A replica that has left the ISR meanwhile is not damaged, only behind.
-        let is_current = self.catch_up().await;
-        let image = self.image();
-        let topic = image.topic_by_id(piece.topic);
-        let is_same = topic.and_then(|topic| topic.partition(piece.partition)) == Some(now);
-        if !is_current || !is_same {
-            return unread("its replicas changed meanwhile");
-        }
-        let (node, reason) = if self.outvotes_leader(state, &read, piece, now).await {
-            (
-                leader,
-                format!(
-                    "its records {} to {} differ from those of most replicas",
-                    right.from, right.to
-                ),
-            )
-        } else {
-            (node, reason)
-        };
-        let request = PeerRequest::ReplaceReplica {
-            topic: piece.topic,
-            partition: piece.partition,
-        };
-        let reason = match self.ask_of_checks(node, &request).await {
-            Ok(_) => reason,
-            Err(error) => format!("{reason}; the request to copy it again failed: {error}"),
-        };
+/// Compares an in-sync replica with its leader. `now` is the partition in the metadata that the comparison is based on.
+async fn compare(
+    state: &Arc<BrokerState>,
+    (leader, node): (i32, i32),
+    right: &Sum,
+    piece: &RecordRange,
+    now: &PartitionState,
+) -> Option<Finding> {
+    let finding = |is_damaged, reason| {
         Some(Finding {
             node,
-            is_damaged: true,
+            is_damaged,
             reason,
         })
+    };
+    let unread = |reason: &str| finding(false, format!("not compared: {reason}"));
+    match read_at(state, node, piece).await {
+        Read::Nothing(reason) => return unread(&reason),
+        // The node repairs its replica itstate.cluster.
+        Read::Damaged(reason) => return finding(true, reason),
+        read => drop(difference(right, &read)?),
     }
+    // Records may have been deleted between the two reads, so read both again.
+    let right = match read_at(state, leader, piece).await {
+        Read::Sum(right) => right,
+        Read::Damaged(reason) | Read::Nothing(reason) => return unread(&reason),
+    };
+    let read = read_at(state, node, piece).await;
+    if let Read::Nothing(reason) = &read {
+        return unread(reason);
+    }
+    let reason = difference(&right, &read)?;
+    // A replica that has left the ISR meanwhile is not damaged, only behind.
+    let is_current = state.cluster.catch_up().await;
+    let image = state.cluster.image();
+    let topic = image.topic_by_id(piece.topic);
+    let is_same = topic.and_then(|topic| topic.partition(piece.partition)) == Some(now);
+    if !is_current || !is_same {
+        return unread("its replicas changed meanwhile");
+    }
+    let (node, reason) = if outvotes_leader(state, &read, piece, now).await {
+        (
+            leader,
+            format!(
+                "its records {} to {} differ from those of most replicas",
+                right.from, right.to
+            ),
+        )
+    } else {
+        (node, reason)
+    };
+    let request = PeerRequest::ReplaceReplica {
+        topic: piece.topic,
+        partition: piece.partition,
+    };
+    let reason = match ask_of_checks(&state.cluster, node, &request).await {
+        Ok(_) => reason,
+        Err(error) => format!("{reason}; the request to copy it again failed: {error}"),
+    };
+    Some(Finding {
+        node,
+        is_damaged: true,
+        reason,
+    })
+}
 
-    /// Whether most in-sync replicas read the same complete range as a follower that differs from the leader.
-    async fn outvotes_leader(
-        &self,
-        state: &Arc<BrokerState>,
-        read: &Read,
-        piece: &RecordRange,
-        now: &PartitionState,
-    ) -> bool {
-        let reads = join_all(now.isr.iter().map(|node| self.read_at(state, *node, piece))).await;
-        let is_complete = matches!(read, Read::Sum(sum) if Some(sum.to) == piece.to);
-        is_complete && reads.iter().filter(|other| *other == read).count() * 2 > now.isr.len()
-    }
+/// Whether most in-sync replicas read the same complete range as a follower that differs from the leader.
+async fn outvotes_leader(
+    state: &Arc<BrokerState>,
+    read: &Read,
+    piece: &RecordRange,
+    now: &PartitionState,
+) -> bool {
+    let reads = join_all(now.isr.iter().map(|node| read_at(state, *node, piece))).await;
+    let is_complete = matches!(read, Read::Sum(sum) if Some(sum.to) == piece.to);
+    is_complete && reads.iter().filter(|other| *other == read).count() * 2 > now.isr.len()
+}
 
-    async fn read_at(&self, state: &Arc<BrokerState>, node: i32, piece: &RecordRange) -> Read {
-        // A single node has no port for other nodes.
-        if node == self.identity.node_id {
-            return read_here(state, piece.clone()).await;
-        }
-        let request = PeerRequest::Read(piece.clone());
-        match self.ask_of_checks(node, &request).await {
-            Ok(PeerAnswer::Read(read)) => read,
-            Ok(answer) => Read::Nothing(format!("node {node} responded with {answer:?}")),
-            Err(error) => Read::Nothing(error.to_string()),
-        }
+async fn read_at(state: &Arc<BrokerState>, node: i32, piece: &RecordRange) -> Read {
+    // A single node has no port for other nodes.
+    if node == state.cluster.identity.node_id {
+        return read_here(state, piece.clone()).await;
     }
+    let request = PeerRequest::Read(piece.clone());
+    match ask_of_checks(&state.cluster, node, &request).await {
+        Ok(PeerAnswer::Read(read)) => read,
+        Ok(answer) => Read::Nothing(format!("node {node} responded with {answer:?}")),
+        Err(error) => Read::Nothing(error.to_string()),
+    }
+}
 
-    async fn ask_of_checks(&self, node: i32, request: &PeerRequest) -> std::io::Result<PeerAnswer> {
-        self.ask_node(node, Purpose::Checks, request, RecordRange::TIMEOUT)
-            .await
-    }
+async fn ask_of_checks(
+    cluster: &Cluster,
+    node: i32,
+    request: &PeerRequest,
+) -> std::io::Result<PeerAnswer> {
+    cluster
+        .ask_node(node, Purpose::Checks, request, RecordRange::TIMEOUT)
+        .await
 }
 
 #[cfg(test)]

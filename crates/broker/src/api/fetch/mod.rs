@@ -25,7 +25,7 @@ use kafka_protocol::messages::FetchRequest;
 use tokio::time::Instant;
 
 use super::current_leader::{current_leader, is_elsewhere};
-use super::metadata::leader_endpoints;
+use super::endpoints::leader_endpoints;
 use crate::access::Rights;
 use crate::context::Context;
 use crate::metrics::Waits;
@@ -85,7 +85,10 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     let mut answer = sessions.settle(plan, evaluation, ctx.state.monotonic_ms());
     let leaders = name_leaders(ctx, &mut answer.results);
     for result in &answer.results {
-        result.count(&ctx.connection);
+        if let Some(hosted) = &result.hosted {
+            ctx.connection.topics.note(hosted);
+            hosted.metrics.bytes_out.inc_by(result.len() as u64);
+        }
     }
     if answer.results.iter().any(|result| result.len() > 0) {
         ctx.state.compaction.client_served();

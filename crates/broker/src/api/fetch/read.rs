@@ -17,7 +17,6 @@ use super::wanted::{TopicKey, Wanted};
 use crate::api::current_leader::CurrentLeader;
 use crate::error::storage_error_code;
 use crate::host::HostState;
-use crate::net::ConnectionInfo;
 use crate::partitions::{HostedTopic, Partition, ServedBy};
 use crate::remote::{ReadRequest, RecordRead, Remote, read_records};
 use crate::replication::Compacted;
@@ -413,7 +412,7 @@ pub(super) struct FetchedPartition {
     /// For replicas: the local start, if records are offloaded.
     pub(super) local_start: Option<i64>,
     /// For clients: the topic whose metrics count the records.
-    hosted: Option<Arc<HostedTopic>>,
+    pub(super) hosted: Option<Arc<HostedTopic>>,
 }
 
 impl FetchedPartition {
@@ -445,14 +444,6 @@ impl FetchedPartition {
     /// Number of record bytes.
     pub(super) fn len(&self) -> usize {
         self.records.len()
-    }
-
-    /// Counts the bytes for the topic, and notes the topic for the client.
-    pub(super) fn count(&self, client: &ConnectionInfo) {
-        if let Some(hosted) = &self.hosted {
-            client.topics.note(hosted);
-            hosted.metrics.bytes_out.inc_by(self.len() as u64);
-        }
     }
 }
 

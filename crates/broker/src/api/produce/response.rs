@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{BatchRefusal, named};
 use crate::api::current_leader::{current_leader, is_elsewhere};
-use crate::api::metadata::leader_endpoints;
+use crate::api::endpoints::leader_endpoints;
 use crate::context::Context;
 use crate::net::reply::Reply;
 

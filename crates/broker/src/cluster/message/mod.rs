@@ -271,8 +271,6 @@ mod tests {
     use super::super::moves::Election;
     use super::super::plan::SecurityChange;
     use super::*;
-    use crate::mirror::MirrorTask;
-    use crate::observe::admin::{FurtherQuestion, FurtherReply, Question, Reply};
 
     #[test]
     fn nodes_of_released_versions_read_these_messages_and_write_them() {
@@ -287,14 +285,5 @@ mod tests {
             let asked: Envelope<'_, PeerRequest> = serde_json::from_str(text)?;
             serde_json::to_value(asked)
         });
-    }
-
-    #[test]
-    fn dlog_cluster_of_released_versions_reads_these_answers_and_asks_these_questions() {
-        check::<Question>("Question");
-        check::<MirrorTask>("MirrorTask");
-        check::<Reply>("Reply");
-        check::<FurtherQuestion>("FurtherQuestion");
-        check::<FurtherReply>("FurtherReply");
     }
 }
