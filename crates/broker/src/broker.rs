@@ -5,6 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_context::access::{PortClients, tokens};
+use dlog_broker_context::certificates::NodeTls;
+use dlog_broker_context::cluster::{bracketed, removal, supervisor};
+use dlog_broker_context::config::{BrokerConfig, protocol};
+use dlog_broker_context::connection::from_here;
+use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_context::metrics::Metrics;
+use dlog_broker_context::settings::Reloaded;
+use dlog_broker_context::share::{self, dead_letters};
+use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{backup, internal_topics, reconcile, remote, served};
+use dlog_broker_monitoring::probe;
+use dlog_broker_records::net::{accept, listener, login};
 use dlog_env::task::{BoxFuture, boxed, run_blocking};
 use dlog_env::tls::TlsServer;
 use dlog_env::{Env, Inside, Net};
@@ -19,22 +32,8 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::{PortClients, tokens};
-use crate::api::served;
-use crate::certificates::NodeTls;
-use crate::cluster::{bracketed, removal, supervisor};
-use crate::config::{BrokerConfig, protocol};
-use crate::error::{BrokerError, Result};
-use crate::metrics::Metrics;
-use crate::net::{accept, from_here, listener, login};
-use crate::observe::probe;
-use crate::opening::{self, BackgroundThreads, Entered, Folder, Peers};
 use crate::preset::Preset;
-use crate::settings::Reloaded;
-use crate::share::{self, letters};
-use crate::state::BrokerState;
-use crate::{backup, remote};
-use crate::{internal_topics, reconcile};
+use crate::startup::{self, BackgroundThreads, Entered, Folder, Peers};
 
 /// A running server. Dropping it without [`Broker::shutdown`] is a crash: nothing acknowledged is lost,
 /// but the next start recovers.
@@ -83,7 +82,7 @@ struct Bound {
 
 impl Bound {
     fn new(env: Env, mut config: BrokerConfig) -> Result<Self> {
-        opening::check(&config)?;
+        startup::check(&config)?;
         let given = Box::new(BrokerValues::given(&config.settings));
         tokens::check(&*env.disk, &given.security, &config.settings)?;
         tokens::check_sign_on(
@@ -92,7 +91,7 @@ impl Bound {
             given.server.console_url.as_deref(),
         )?;
         dlog_protocol::shape::prepare();
-        let most_connections = opening::reserve_files(&config, listener::raise_open_file_limit());
+        let most_connections = startup::reserve_files(&config, listener::raise_open_file_limit());
         // Ports are taken first, so that a second server on them fails before it touches the data.
         let tls = Arc::new(NodeTls::open(&config, (env.clock)())?);
         let env = Env {
@@ -157,7 +156,7 @@ async fn enter_cluster(
         });
         let (process, observer) = (env.clone(), Arc::new(FlushMetrics(metrics.clone())));
         let (config, metrics) = (config.clone(), metrics.clone());
-        let folder = opening::blocking(env, move || {
+        let folder = startup::blocking(env, move || {
             let address = address.as_deref();
             Folder::open(
                 &process,
@@ -174,7 +173,7 @@ async fn enter_cluster(
             tasks: tasks.clone(),
             stop: stop.clone(),
         };
-        if let Some(entered) = opening::enter(folder.await?, peers, endpoints.to_vec()).await? {
+        if let Some(entered) = startup::enter(folder.await?, peers, endpoints.to_vec()).await? {
             stop_on_failure.disarm();
             return Ok(Member {
                 entered,
@@ -327,8 +326,8 @@ impl Broker {
             tasks.spawn(boxed(renewal.run(stop.clone())));
         }
         let runtime = Handle::current();
-        let (entered, (state, background)) = opening::blocking(&env, move || {
-            let opened = opening::open(&entered, runtime)?;
+        let (entered, (state, background)) = startup::blocking(&env, move || {
+            let opened = startup::open(&entered, runtime)?;
             Ok((entered, opened))
         })
         .await?;
@@ -350,9 +349,9 @@ impl Broker {
             }
             served.ready.set(0);
         }));
-        opening::create_first_user(&state).await?;
+        startup::create_first_user(&state).await?;
         preset.apply(&state).await?;
-        for gap in opening::security::gaps(&state.config, state.image().security().mode) {
+        for gap in startup::security::gaps(&state.config, state.image().security().mode) {
             tracing::warn!(event = "security_incomplete", "{gap}");
         }
         let mut addresses = Vec::new();
@@ -395,7 +394,7 @@ impl Broker {
         let is_direct =
             |(net, _): &(Net, String)| matches!(net, Net::Inside(_)) || peer_address.is_none();
         let direct = inside.clone().filter(is_direct);
-        tasks.spawn(boxed(letters::run(state.coordinators.clone(), direct)));
+        tasks.spawn(boxed(dead_letters::run(state.coordinators.clone(), direct)));
         tasks.spawn(boxed(share::monitor::run(state.coordinators.clone())));
         stop_on_failure.disarm();
         Ok(Self {
@@ -455,8 +454,8 @@ impl Broker {
     /// # Errors
     /// When a setting is invalid. Then nothing changes.
     pub fn reload(&self, settings: &StaticConfigs) -> Result<Reloaded> {
-        opening::check_settings(settings)?;
-        opening::security::check_reload(&self.state.config, settings)?;
+        startup::check_settings(settings)?;
+        startup::security::check_reload(&self.state.config, settings)?;
         let security = BrokerValues::given(settings).security;
         tokens::check(&*self.state.env.disk, &security, settings)?;
         let console_url = self.state.settings().server.console_url.clone();
@@ -479,7 +478,7 @@ impl Broker {
         }
         let state = self.state.clone();
         self.tasks.spawn(boxed(async move {
-            if let Err(error) = opening::create_first_user(&state).await {
+            if let Err(error) = startup::create_first_user(&state).await {
                 tracing::error!(event = "first_user_missing", %error, "dlog.admin.file cannot be used");
             }
         }));
@@ -537,8 +536,8 @@ impl Broker {
                 upkeep.stop();
             }
             state.expiry_clock.close(&state);
-            opening::close(&state)?;
-            opening::journal::stop(&state.journal, &*state.env.disk, &state.config.data_dir)
+            startup::close(&state)?;
+            startup::journal::stop(&state.journal, &*state.env.disk, &state.config.data_dir)
         });
         let closed = closing.await.map_err(|error| BrokerError::Io {
             operation: "close",

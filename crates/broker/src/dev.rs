@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use dlog_broker_context::config::BrokerConfig;
+use dlog_broker_context::error::{BrokerError, Result};
 use dlog_storage::FlushPolicy;
 use dlog_storage::disk::{Disk, RealDisk, UnsyncedDisk};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
-use crate::config::BrokerConfig;
-use crate::error::{BrokerError, Result};
 use crate::preset::{Preset, PresetTopic};
 
 /// The settings in which a node for development differs from other nodes.

@@ -12,14 +12,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_context::identity;
 use dlog_controller::{MetadataState, StoredMetadata, VoterId, elections};
 use dlog_env::Env;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
 use dlog_storage::lock_dir;
 
-use crate::error::{BrokerError, Result};
-use crate::{identity, opening};
+use crate::startup;
 
 /// The remaining node, and the lost ones, as the metadata have them.
 struct Survivor {
@@ -105,7 +106,7 @@ pub fn peers(env: &Env, data_dir: &Path) -> Result<Vec<String>> {
         .brokers()
         .filter(|broker| broker.node_id != own.node_id);
     Ok(others
-        .filter_map(|broker| crate::cluster::address_in(&image, broker.node_id))
+        .filter_map(|broker| dlog_broker_context::cluster::address_in(&image, broker.node_id))
         .collect())
 }
 
@@ -141,7 +142,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         }
     };
     let stored = StoredMetadata::read(&logs, &raft, before, look)?;
-    let newer = opening::newer_metadata(&*logs.disk, data_dir);
+    let newer = startup::newer_metadata(&*logs.disk, data_dir);
     if let Some(newer) = newer.filter(|newer| newer.end > stored.end() && !newer_is_lost) {
         return Err(BrokerError::Split {
             reason: format!(
@@ -155,7 +156,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
     }
     let state = stored.newest;
     // The node no longer joins the others: they join this one. This comes first, or a crash would leave both.
-    opening::finish_rejoining(&*logs.disk, data_dir)?;
+    startup::finish_rejoining(&*logs.disk, data_dir)?;
     let voters = state.membership.membership().voter_ids();
     let survivor = Survivor {
         node: before.node,
@@ -171,7 +172,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         directory: env.random.uuid(),
     };
     let mut image = (*state.image).clone();
-    let address = crate::cluster::address_in(&image, voter.node).unwrap_or_default();
+    let address = dlog_broker_context::cluster::address_in(&image, voter.node).unwrap_or_default();
     if let Some(own) = image.broker(voter.node).cloned() {
         // Otherwise its next registration would be taken for that of an empty disk.
         image.apply(&MetadataRecord::BrokerRegistered {
@@ -191,7 +192,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         .mirrors()
         .map(|(name, mirror)| mirror.paused().into_record(name))
         .collect();
-    let stale = crate::tiering::mark_all_stale(&image);
+    let stale = dlog_broker_context::tiering::mark_all_stale(&image);
     (paused.iter().chain(&stale)).try_for_each(|record| image.apply(record))?;
     dlog_controller::found_quorum(&logs, &raft, voter, &address, &image, Some(&state))?;
     identity::adopt(&*logs.disk, data_dir, voter)?;

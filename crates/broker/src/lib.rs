@@ -32,71 +32,32 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-pub mod access;
-pub mod api;
-pub mod backup;
 pub mod broker;
-mod certificates;
-pub mod cluster;
-pub mod compaction;
-pub mod config;
-mod context;
-pub mod coordinator;
-mod deletions;
+mod compat;
 pub mod dev;
-mod disk_faults;
-mod disk_watch;
-pub mod error;
-pub mod expiry_clock;
-mod features;
 pub mod force_quorum;
-mod gate;
-pub mod groups;
-pub mod guard;
-pub mod host;
-pub mod identity;
-pub mod internal_topics;
-pub mod loggers;
-pub mod login_folder;
-pub mod metrics;
-pub mod mirror;
-pub mod net;
-pub mod node;
-pub mod observe;
-mod opening;
-pub mod partitions;
 pub mod preset;
-pub mod producer_ids;
-mod reconcile;
 pub mod recover;
-pub mod remote;
-mod repair;
-pub mod replication;
-pub mod request_id;
-pub mod runs;
-pub mod settings;
-pub mod share;
-pub mod state;
-mod system;
-#[cfg(test)]
-mod tests;
-mod throttle;
-mod tiering;
-pub mod topics;
-pub mod transactions;
-pub mod upkeep;
-pub mod view;
+mod startup;
+
+/// The configuration of a broker.
+pub mod config {
+    pub use dlog_broker_context::config::{BrokerConfig, ListenerConfig, Protocol, TLS_SCHEME};
+}
+
+/// The errors of a broker.
+pub mod error {
+    pub use dlog_broker_context::error::{BrokerError, Result, storage_error_code};
+}
 
 pub use broker::Broker;
 pub use config::{BrokerConfig, ListenerConfig};
+pub use dlog_broker_context::settings::Reloaded;
 pub use error::{BrokerError, Result};
-pub use opening::journal::OfflineJournal;
-pub use partitions::folders::folder_of_deleted;
-/// The name of [`recover`] in version 0.1.
+pub use startup::journal::OfflineJournal;
+
 #[doc(hidden)]
-pub use recover as refound;
-pub use settings::Reloaded;
-pub use state::BrokerState;
+pub use compat::*;
 
 // The examples of the guide run as tests here, because this crate depends on all libraries that they use.
 #[cfg(doctest)]

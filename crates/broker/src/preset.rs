@@ -3,14 +3,14 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
+use dlog_broker_context::cluster::{Command, SecurityChange};
+use dlog_broker_context::config::DevelopmentAccess;
+use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::topics::{NewTopic, check_name};
 use dlog_security::{AccessMode, Secret, UserName};
 
-use crate::cluster::{Command, SecurityChange};
-use crate::config::DevelopmentAccess;
-use crate::error::{BrokerError, Result};
-use crate::opening::password_change;
-use crate::state::BrokerState;
-use crate::topics::{NewTopic, check_name};
+use crate::startup::password_change;
 
 /// Topics and users that a server creates at each start. Clients wait until they exist, so no client can create one of the topics
 /// with other settings first.

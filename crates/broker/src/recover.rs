@@ -11,21 +11,21 @@ use std::time::Duration;
 
 use dlog_backup::Archive;
 use dlog_backup::recovery::Recovery;
+use dlog_broker_context::certificates::NodeTls;
+use dlog_broker_context::cluster::{Links, bootstrap};
+use dlog_broker_context::config::BrokerConfig;
+use dlog_broker_context::error::{BrokerError, Result};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::disk::{self, DirLock, Disk};
 use dlog_storage::lock_dir;
 use serde::{Deserialize, Serialize};
-
-use crate::certificates::NodeTls;
-use crate::cluster::{Links, bootstrap};
-use crate::config::BrokerConfig;
-use crate::error::{BrokerError, Result};
 // The paths of version 0.1.
 #[doc(hidden)]
 pub use crate::force_quorum::{Recovered, force_quorum as recover, peers};
-use crate::identity::{self, Identity};
-use crate::opening;
+use dlog_broker_context::identity::{self, Identity};
+
+use crate::startup;
 
 /// Name of the file in the data folder.
 const FILE: &str = "recovery";
@@ -78,7 +78,7 @@ fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Begun>> {
 /// Keeps a server from founding an empty cluster in the folder of an interrupted recovery.
 pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let begun = read(disk, dir);
-    if !matches!(begun, Ok(None)) && opening::has_served(disk, dir)? {
+    if !matches!(begun, Ok(None)) && startup::has_served(disk, dir)? {
         return Ok(());
     }
     match begun? {
@@ -136,7 +136,7 @@ pub async fn is_cluster_lost(
 /// Whether a cluster was founded in a data directory. If its metadata was damaged later, the server must get it from the other
 /// nodes: a second recovery would go back to the backup.
 fn is_founded(env: &Env, dir: &Path) -> Result<bool> {
-    if opening::has_served(&*env.disk, dir)? {
+    if startup::has_served(&*env.disk, dir)? {
         return Ok(true);
     }
     let raft = dir.join(dlog_controller::FOLDER);
@@ -149,7 +149,7 @@ impl RecoveryFolder {
     /// # Errors
     /// When the settings are not valid, or the folder has other data, is in use or cannot be read.
     pub fn open(env: &Env, config: &BrokerConfig) -> Result<Self> {
-        opening::check(config)?;
+        startup::check(config)?;
         let (disk, dir) = (&*env.disk, &config.data_dir);
         disk.create_dir_all(dir)
             .map_err(io("create", dir.clone()))?;
@@ -217,7 +217,7 @@ impl RecoveryFolder {
         };
         identity::write(&*env.disk, dir, &identity)?;
         // The controller records the peer address when the node has registered.
-        opening::found_cluster(
+        startup::found_cluster(
             &env.for_logs(1),
             &dir.join(dlog_controller::FOLDER),
             &identity,

@@ -1,15 +1,14 @@
 //! Several nodes are one cluster: they found it together, agree on the metadata, and continue without any one of them.
 #![allow(missing_docs, clippy::unwrap_used)] // A test program has no readers of its documentation.
 
-use crate::common;
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use common::nodes::Nodes;
-use dlog_broker::cluster::{Answer, Command, PEER_LISTENER, Registration};
+use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::{Broker, ListenerConfig};
+use dlog_broker_context::cluster::{Answer, Command, Registration};
 use dlog_controller::MetadataState;
 use dlog_controller::elections::LostData;
 use dlog_env::Env;
@@ -18,6 +17,8 @@ use dlog_metadata::BrokerLife;
 use dlog_storage::disk::{SimDisk, SimFault};
 use futures_util::FutureExt as _;
 use kafka_protocol::ResponseError;
+
+use crate::common;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_empty_nodes_found_one_cluster_and_a_topic_is_known_everywhere() {

@@ -1,17 +1,17 @@
 //! The effect of stored verdicts on running leaders.
 
-use crate::common;
-
 use common::nodes::Nodes;
 use common::slow_disk::{RECORDS, SlowDisk};
 use common::{Produced, batch, produce_request, until};
-use dlog_broker::cluster::Command;
+use dlog_broker_context::cluster::Command;
 use dlog_env::Env;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::verdicts::{self, Sign, Stage, Verdict};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use uuid::Uuid;
+
+use crate::common;
 
 const TOPIC: &str = "t";
 

@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
-use dlog_broker::cluster::{Command, PEER_LISTENER};
-use dlog_broker::{Broker, BrokerConfig, BrokerState, ListenerConfig};
+use dlog_broker::{Broker, BrokerConfig, ListenerConfig};
+use dlog_broker_context::cluster::Command;
+use dlog_broker_context::config::PEER_LISTENER;
+use dlog_broker_context::state::BrokerState;
 use dlog_env::task::BoxFuture;
 use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
 use dlog_storage::disk::{self, Disk, SimDisk, SimFault, Space};

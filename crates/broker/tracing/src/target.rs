@@ -9,7 +9,26 @@ const ROOT: &str = "dlog_broker";
 /// Add an entry when you move or rename a module that has logged in a release.
 #[rustfmt::skip]
 const MOVED: &[(&str, &str)] = &[
-    ("::repair::replacement", "::replacement"),
+    ("::startup::cluster_entry", "::opening::entrance"),
+    ("::startup::empty_directory", "::opening::empty_folder"),
+    ("::startup::peer_port", "::opening::port"),
+    ("::startup", "::opening"),
+    ("_admin_apis", "::api"),
+    ("_client_apis", "::api"),
+    ("_context::cluster::disk_budget", "::cluster::room"),
+    ("_context::disk_space", "::guard"),
+    ("_context::lag", "::observe::lag"),
+    ("_context::maintenance", "::upkeep"),
+    ("_context::partitions::directories", "::partitions::folders"),
+    ("_context::reads", "::api::fetch"),
+    ("_context::repair::replacement", "::replacement"),
+    ("_context::run_history", "::runs"),
+    ("_context::share::coordinator_client", "::share::remote"),
+    ("_context::share::dead_letters", "::share::letters"),
+    ("_context::share::partition", "::share::part"),
+    ("_monitoring", "::observe"),
+    ("_records::net", "::net"),
+    ("_records", "::api"),
 ];
 
 /// The maximum length of a target. A longer one fails the build.

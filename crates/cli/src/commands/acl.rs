@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker::observe::admin::{AclCheck, FurtherQuestion, Question, Reply};
+use dlog_broker_admin_apis::operator::messages::{AclCheck, FurtherQuestion, Question, Reply};
 use dlog_client::{Client, ListedAcl};
 use dlog_security::acl::{Acl, AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
 use dlog_security::profile::GROUP_PREFIX;
@@ -17,9 +17,8 @@ use serde_json::json;
 
 use super::cluster::ask;
 use super::connection::{self, EXIT_CODES, NotFound, RemoteArgs};
-use rules::{RuleArgs, Selection};
-
 use crate::text::{Escaped, write_line};
+use rules::{RuleArgs, Selection};
 
 const EXAMPLES: &str = "Examples:
   dlog acl add --allow billing --consumer --topic orders --group billing

@@ -13,8 +13,8 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result};
 use clap::{Arg, Args};
 use dlog_broker::dev;
-use dlog_broker::net::from_here;
 use dlog_broker::preset::PresetTopic;
+use dlog_broker_context::connection::from_here;
 use rustix::process::Signal;
 
 use super::connection::{note, print_error};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
-use dlog_broker::net::from_here;
+use dlog_broker_context::connection::from_here;
 use dlog_env::Net;
 use dlog_env::tls::{AUTHORITIES, TlsClient, TrustedRoots};
 use dlog_metadata::configs::StaticConfigs;

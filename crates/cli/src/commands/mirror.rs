@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use dlog_broker::cluster::mirror::PlanChange;
-use dlog_broker::mirror::{
+use dlog_broker_admin_apis::operator::messages::{Question, Reply};
+use dlog_broker_context::cluster::mirror_commands::PlanChange;
+use dlog_broker_context::mirror::{
     Cutover, MirrorQuestion, MirrorReply, MirrorTask, SourceFile, SourceWithTokens,
 };
-use dlog_broker::observe::admin::{Question, Reply};
 use dlog_client::Client;
 use dlog_env::Net;
 use dlog_metadata::mirror::{MirrorPlan, MirrorState, Source};

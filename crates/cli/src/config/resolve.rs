@@ -5,20 +5,18 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::config::TLS_SCHEME;
 use dlog_broker::{BrokerConfig, ListenerConfig};
+use dlog_broker_context::config::PEER_LISTENER;
 use dlog_console::{Access, Reach};
 use dlog_metadata::configs::broker::{self, BrokerValues, ServerValues};
 use dlog_metadata::configs::{Check, ConfigDef, Served, StaticConfigs, split_list, topic};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::{paths, units};
-
-use super::released;
 use super::sources::{Given, Origin};
 use super::table::{self, SETTINGS, Setting};
-use super::{ConfigError, LogFormat, PortAddress, ServerConfig, converted};
+use super::{ConfigError, LogFormat, PortAddress, ServerConfig, converted, released};
+use crate::{paths, units};
 
 /// Beginning of the reason for a value that may be valid later, for example once the machine's network is up.
 pub const UNRESOLVED: &str = "the host is not known";

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dlog_broker::observe::offline;
+use dlog_broker_monitoring::offline;
 use dlog_env::SplitMix;
 use dlog_metadata::MetadataImage;
 

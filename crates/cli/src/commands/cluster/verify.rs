@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use dlog_broker::observe::admin::{Question, Reply};
-use dlog_broker::observe::verify::Verified;
+use dlog_broker_admin_apis::operator::messages::{Question, Reply};
+use dlog_broker_monitoring::verify::Verified;
 use dlog_client::{Client, ConfigResource, Position};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker::login_folder;
+use dlog_broker_context::mounted_credentials;
 use dlog_client::{ClientLogin, TokenSource};
 use dlog_env::tls::{CertificateError, Identity, Pem, TlsClient, TrustedRoots};
 use dlog_env::{Env, Net};
@@ -173,7 +173,8 @@ impl Settings {
 
     fn login(&self, mechanism: Mechanism) -> Result<ClientLogin, String> {
         if let Some(folder) = self.get(&[LOGIN_FOLDER]) {
-            let (user, password) = login_folder::read(&*Env::real().disk, Path::new(folder))?;
+            let (user, password) =
+                mounted_credentials::read(&*Env::real().disk, Path::new(folder))?;
             return Ok(ClientLogin::new(mechanism, user, password));
         }
         let (user, password) = match (self.get(&["sasl.username"]), self.get(&["sasl.password"])) {

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use dlog_broker::backup::{CopiesStatus, RestoringTopic};
-use dlog_broker::cluster::message::remote::NodeCopies;
+use dlog_broker_context::backup::{CopiesStatus, RestoringTopic};
+use dlog_broker_context::cluster::message::uploads::NodeCopies;
 use dlog_objects::Operation;
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io::{self, Write as _};
 
 use anyhow::{Result, anyhow, bail};
-use dlog_broker::observe::admin::{Question, Reply};
-use dlog_broker::observe::registry::RegistryRequest;
+use dlog_broker_admin_apis::operator::messages::{Question, Reply};
+use dlog_broker_context::schema_registry::RegistryRequest;
 use dlog_client::{Client, ClientError};
 use dlog_registry::{Bundle, Code, Found};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker::access::{PortClients, PortLogins, denied_requests, deny_rules};
-use dlog_broker::mirror::{Cutover, MirrorQuestion, MirrorReply};
-use dlog_broker::net::clients::connected;
-use dlog_broker::observe::admin::{KEY, Question, Reply};
-use dlog_broker::observe::lag::ask_leaders;
-use dlog_broker::{Broker, BrokerState, view};
+use dlog_broker::Broker;
+use dlog_broker_admin_apis::operator::messages::{KEY, Question, Reply};
+use dlog_broker_context::access::{PortClients, PortLogins, denied_requests, deny_rules};
+use dlog_broker_context::connection::clients::connected;
+use dlog_broker_context::lag::ahead::ask_leaders;
+use dlog_broker_context::mirror::{Cutover, MirrorQuestion, MirrorReply};
+use dlog_broker_context::state::BrokerState;
+use dlog_broker_monitoring::view;
 use dlog_client::{Client, ClientError};
 use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, SignOnNode};
 use dlog_metadata::configs::topic::TopicValues;
@@ -88,8 +90,8 @@ impl Node for ThisNode {
     }
 
     fn configuration_warnings(&self) -> Vec<String> {
-        let mut warnings = dlog_broker::observe::warnings::of_cluster(&self.broker);
-        warnings.extend(dlog_broker::observe::warnings::of_node(&self.broker));
+        let mut warnings = dlog_broker_monitoring::warnings::of_cluster(&self.broker);
+        warnings.extend(dlog_broker_monitoring::warnings::of_node(&self.broker));
         warnings
     }
 
@@ -179,7 +181,7 @@ impl Node for ThisNode {
     }
 
     fn throttled(&self) -> Answer<'_, Throttled> {
-        Box::pin(dlog_broker::observe::throttled::in_cluster(&self.broker))
+        Box::pin(dlog_broker_monitoring::throttled::in_cluster(&self.broker))
     }
 
     fn denials(&self) -> Answer<'_, DeniedRequests> {

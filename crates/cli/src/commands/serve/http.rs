@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use dlog_broker::BrokerState;
-use dlog_broker::access::PortLogins;
-use dlog_broker::observe::in_sync::{InSyncCheck, is_slow};
-use dlog_broker::observe::vitals;
+use dlog_broker_context::access::PortLogins;
+use dlog_broker_context::state::BrokerState;
+use dlog_broker_monitoring::in_sync::{InSyncCheck, is_slow};
+use dlog_broker_monitoring::metrics::vitals;
 use dlog_console::{Console, ConsoleError, ConsolePort, ConsoleState, Limits};
 use dlog_env::tls::TlsServer;
 use dlog_metadata::configs::StaticConfigs;

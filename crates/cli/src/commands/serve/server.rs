@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use dlog_broker::cluster::PEER_LISTENER;
-use dlog_broker::net::from_here;
 use dlog_broker::preset::Preset;
-use dlog_broker::{Broker, BrokerError, identity};
+use dlog_broker::{Broker, BrokerError};
+use dlog_broker_context::config::PEER_LISTENER;
+use dlog_broker_context::connection::from_here;
+use dlog_broker_context::identity;
 use dlog_console::{Console, ConsoleState, Health, Reach};
 use dlog_env::Env;
 use dlog_grpc::GrpcServer;

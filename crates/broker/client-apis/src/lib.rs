@@ -1,0 +1,34 @@
+//! The request handlers for metadata, groups and transactions.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
+pub mod api_versions;
+pub mod authorized;
+pub mod consumer_group_heartbeat;
+pub mod described_group;
+mod dispatch;
+pub mod end_txn;
+pub mod find_coordinator;
+pub mod heartbeat;
+pub mod init_producer_id;
+pub mod join_group;
+pub mod leave_group;
+pub mod list_offsets;
+pub mod message_parts;
+pub mod metadata;
+pub mod offset_commit;
+pub mod offset_fetch;
+pub mod offset_for_leader_epoch;
+pub mod offsets_of_groups;
+pub mod permission;
+pub mod sasl;
+pub mod share_group_heartbeat;
+pub mod share_group_state;
+pub(crate) mod streams_group;
+pub mod sync_group;
+pub mod txn_offset_commit;
+pub mod write_txn_markers;
+
+pub use dispatch::{dispatch, dispatch_streams_group};

@@ -1,0 +1,141 @@
+//! Keeps moves of replicas from filling disks.
+//!
+//! * `survey`: the sizes of all replicas and disks; `surveyor` asks the nodes for them.
+//! * `budget`: adds up the bytes that will arrive on each node.
+//! * `plans`: the choice of nodes, and the refusals.
+//! * `pauses`: tells operators why moves wait.
+//!
+//! *An unknown size or disk refuses nothing. The supervisor never waits for a survey, so a frozen node cannot delay a fencing.*
+//!
+//! Plans stop two percentage points below `dlog.disk.throttle.percent`, and rebalances two below `dlog.disk.alert.percent`.
+//! Running moves pause one point below the throttle. Moves also leave twice the disk guard's reserve free. A node's logs may
+//! always grow to a sixteenth of the remaining free space, so that a small cluster works on a nearly full disk. Rack diversity
+//! takes precedence over free space.
+
+mod budget;
+mod pauses;
+mod plans;
+mod survey;
+mod surveyor;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dlog_metadata::MetadataRecord;
+
+use super::plan::{Planner, TopicError};
+use super::{Answer, Cluster, Command};
+pub(super) use budget::Budget;
+use pauses::Pauses;
+pub(super) use plans::NO_ROOM;
+use plans::Stepwise;
+use survey::Survey;
+use surveyor::Surveyor;
+pub(super) use surveyor::run;
+
+/// The knowledge of disks on which a plan is based.
+#[derive(Default)]
+pub(crate) struct Disks {
+    /// The nodes that have reported a nearly full disk.
+    nearly_full: BTreeSet<i32>,
+    /// Without a survey, plans of moves consider neither disks nor verdicts.
+    survey: Option<Arc<Survey>>,
+}
+
+/// The state that a node keeps between plans.
+#[derive(Default)]
+pub struct RoomState {
+    surveyor: Surveyor,
+    /// The moves that wait for room.
+    pub pauses: Pauses,
+}
+
+/// The reason why a planner refuses to remove a node, if it does.
+pub(super) fn removal_refusal(planner: &Planner<'_>, node: i32) -> Option<String> {
+    let leave = Command::Leave {
+        node,
+        is_leaving: true,
+        directory_id: None,
+    };
+    leave.plan(planner).err().map(|error| error.message)
+}
+
+impl Cluster {
+    /// As [`Cluster::removal_refusal`], and also asks the other nodes whether they have room for the replicas.
+    pub async fn check_removal(&self, node: i32) -> Option<String> {
+        let disks = self.disks(true).await;
+        let image = self.image();
+        let mut planner = self.planner(&image);
+        planner.disks = disks;
+        removal_refusal(&planner, node)
+    }
+
+    /// The disks for the plan of a command. Only commands that the supervisor never sends wait for a survey.
+    pub(super) async fn disks_for(&self, command: &Command) -> Disks {
+        let begins_moves = match command {
+            Command::Leave {
+                node, is_leaving, ..
+            } => *is_leaving && self.image().broker(*node).is_some_and(|it| !it.is_leaving),
+            Command::Reassign { partitions, .. } => partitions.iter().any(|it| it.1.is_some()),
+            _ => false,
+        };
+        self.disks(begins_moves && self.controller.leads()).await
+    }
+
+    async fn disks(&self, with_survey: bool) -> Disks {
+        let mut disks = Disks::default();
+        if with_survey {
+            disks.survey = Some(Arc::new(surveyor::gather(self).await));
+        }
+        let rooms = self.watchdog.rooms().into_iter();
+        let nearly_full = rooms.filter(|(_, room)| room.is_nearly_full());
+        disks.nearly_full = nearly_full.map(|(node, _)| node).collect();
+        disks
+    }
+}
+
+impl RoomState {
+    /// Plans a command. The answer is `None` if the command needs a survey first: the survey begins, and the caller asks again.
+    pub(super) fn plan(
+        &self,
+        command: &Command,
+        mut planner: Planner<'_>,
+    ) -> Result<(Vec<MetadataRecord>, Option<Answer>), TopicError> {
+        let work = Stepwise::of(command);
+        if let Some(reason) = work.and_then(|work| self.pauses.just_noted(work)) {
+            return Err(TopicError::new(NO_ROOM, reason));
+        }
+        let (wanted, answer) = command.plan(&planner)?;
+        let work = match work {
+            Some(work) if !wanted.is_empty() => work,
+            _ => return Ok((wanted, Some(answer))),
+        };
+        planner.disks.survey = self.surveyor.recent(planner.image);
+        if planner.disks.survey.is_none() {
+            return Ok((Vec::new(), None));
+        }
+        let (records, answer) = command.plan(&planner)?;
+        if answer != Answer::Done {
+            return Ok((records, Some(answer)));
+        }
+        // Moves are wanted, but none runs and none fits.
+        let refusal = planner.step_refusal(work, &wanted);
+        // A rebalance ends with its refusal. The supervisor repeats the other commands.
+        if work != Stepwise::Rebalance {
+            self.pauses.note_plan(work, &refusal.message);
+        }
+        Err(refusal)
+    }
+}
+
+/// A size in a message.
+fn shown(bytes: u64) -> String {
+    let (unit, unit_bytes) = match bytes.checked_ilog2() {
+        Some(30..) => ("GiB", 1 << 30),
+        Some(20..30) => ("MiB", 1 << 20),
+        _ => ("KiB", 1_u32 << 10),
+    };
+    format!("{:.1} {unit}", bytes as f64 / f64::from(unit_bytes))
+}

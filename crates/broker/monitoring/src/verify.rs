@@ -1,0 +1,334 @@
+//! `dlog cluster verify`: whether the replicas of a partition have the same records, a piece at a time.
+//!
+//! Any node can run it. It has the leader read a piece, and then each other replica the same piece. Each node reads from its own
+//! disk and verifies the checksum of every batch. *Replicas may differ where compaction has run, so there only the checksums are
+//! verified.* A replica that is damaged is repaired, and one that differs from the majority is copied again (`repair`).
+
+use std::sync::Arc;
+
+use dlog_broker_context::cluster::message::{PeerAnswer, PeerRequest};
+use dlog_broker_context::cluster::{Cluster, Purpose};
+use dlog_broker_context::repair::peer_check;
+use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::topics::TopicError;
+use dlog_metadata::record::PartitionState;
+use dlog_storage::record::{BATCH_HEADER_BYTES, Batch, crc32c};
+use dlog_storage::{Log, ReadLimit, StorageError};
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+
+pub use dlog_broker_context::cluster::message::{Read, RecordRange, Sum};
+
+/// Size of one read, in bytes.
+const READ_BYTES: usize = 1 << 20;
+
+/// A replica that differs from its leader, or that could not be compared.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Its node.
+    pub node: i32,
+    /// The replica is damaged or differs, and is copied again. Otherwise it was not compared.
+    pub is_damaged: bool,
+    /// The reason.
+    pub reason: String,
+}
+
+/// The result for one piece.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    /// Offset of the next piece; `None` at the end of the committed records.
+    pub next: Option<i64>,
+    /// Bytes that each replica read.
+    pub bytes: usize,
+    /// Replicas that differ, or were not compared.
+    pub findings: Vec<Finding>,
+}
+
+/// Reads a piece of a log.
+fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
+    let (until, limit) = match piece.to {
+        Some(to) => (to, ReadLimit::End),
+        None => (i64::MAX, ReadLimit::Acknowledged),
+    };
+    let from = piece.from.max(log.local_start_offset());
+    let mut sum = Sum {
+        from,
+        to: from,
+        bytes: 0,
+        crc: 0,
+        has_holes: from < log.holes_before() || log.config().cleanup.compact,
+    };
+    while sum.to < until && (piece.to.is_some() || sum.bytes < RecordRange::MAX_BYTES) {
+        let slice = log.read_range(sum.to, READ_BYTES, limit)?;
+        let bytes = slice.to_bytes();
+        let mut rest = bytes.map_err(|error| StorageError::io("read", log.dir(), error))?;
+        let before = sum.to;
+        while let Some(batch) = Batch::split_first(&mut rest)? {
+            let next = batch.header().next_offset();
+            if batch.header().base_offset >= until {
+                return Ok(sum);
+            }
+            batch.verify_crc()?;
+            // The header contains the checksum of all that follows it.
+            let mut known = [0; 4 + BATCH_HEADER_BYTES];
+            known[..4].copy_from_slice(&sum.crc.to_be_bytes());
+            known[4..].copy_from_slice(&batch.bytes()[..BATCH_HEADER_BYTES]);
+            sum.crc = crc32c(&known);
+            sum.bytes += batch.bytes().len();
+            sum.to = next;
+        }
+        if sum.to == before {
+            break;
+        }
+    }
+    Ok(sum)
+}
+
+/// Reads a piece of this node's replica. If it is damaged, it is repaired.
+pub async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
+    let Some(partition) = state.partitions.by_key((piece.topic, piece.partition)) else {
+        return Read::Nothing("it does not have the partition yet".to_owned());
+    };
+    let Ok(log) = partition.log().cloned() else {
+        return Read::Nothing(partition.offline_reason().unwrap_or_default());
+    };
+    if piece.to == Some(RecordRange::LOG_END) {
+        let checked = peer_check::respond(state, &partition, piece.from).await;
+        return checked.unwrap_or_else(|error| Read::Nothing(error.to_string()));
+    }
+    let read = state.run_blocking(move || read(&log, &piece)).await;
+    match read {
+        Ok(Ok(sum)) => Read::Sum(sum),
+        Ok(Err(
+            error @ (StorageError::Damaged { .. }
+            | StorageError::Record(_)
+            | StorageError::Io { .. }),
+        )) if !error.is_shortage() => {
+            partition.report_damage(None);
+            Read::Damaged(error.to_string())
+        }
+        Ok(Err(error)) => Read::Nothing(error.to_string()),
+        // Only a runtime that shuts down drops blocking work.
+        Err(_) => Read::Nothing("the server is stopping".to_owned()),
+    }
+}
+
+/// The difference between a replica's `read` and its leader's (`right`), if there is one.
+fn difference(right: &Sum, read: &Read) -> Option<String> {
+    match read {
+        Read::Damaged(reason) => Some(reason.clone()),
+        // Retention runs on each node separately, so replicas may begin at different offsets.
+        Read::Sum(sum) if sum.from != right.from || sum.has_holes || right.has_holes => None,
+        Read::Sum(sum) if sum.to < right.to => Some(format!(
+            "it has records up to {}, and its leader up to {}",
+            sum.to, right.to
+        )),
+        Read::Sum(sum) => (sum != right).then(|| {
+            format!(
+                "its records {} to {} differ from those of its leader",
+                right.from, right.to
+            )
+        }),
+        Read::Nothing(_) => None,
+    }
+}
+
+/// Compares the replicas of a partition from an offset on.
+///
+/// # Errors
+/// If the partition does not exist or has no leader.
+pub async fn replicas(
+    state: &Arc<BrokerState>,
+    name: &str,
+    partition: i32,
+    from: i64,
+) -> Result<Verified, TopicError> {
+    if !state.cluster.catch_up().await {
+        let message = "no controller responds, so the in-sync replicas are not known";
+        return Err(TopicError::new(ResponseError::RequestTimedOut, message));
+    }
+    let image = state.cluster.image();
+    let topic = image.topic(name);
+    let found = topic.and_then(|topic| Some((topic.id, topic.partition(partition)?)));
+    let (topic, now) = found.ok_or_else(|| {
+        let message = format!("there is no partition {name}-{partition}");
+        TopicError::new(ResponseError::UnknownTopicOrPartition, message)
+    })?;
+    let leader = now.leader.ok_or_else(|| {
+        let message = format!("{name}-{partition} has no leader");
+        TopicError::new(ResponseError::LeaderNotAvailable, message)
+    })?;
+    let to = None;
+    let mut piece = RecordRange {
+        topic,
+        partition,
+        from,
+        to,
+    };
+    let right = match read_at(state, leader, &piece).await {
+        Read::Sum(sum) => sum,
+        Read::Damaged(reason) => {
+            let node = leader;
+            return Ok(Verified {
+                // The client repeats the range until the leader is repaired or replaced, which needs another replica.
+                next: (now.replicas.len() > 1).then_some(from),
+                bytes: 0,
+                findings: vec![Finding {
+                    node,
+                    is_damaged: true,
+                    reason,
+                }],
+            });
+        }
+        Read::Nothing(reason) => {
+            let message = format!("node {leader} cannot read {name}-{partition}: {reason}");
+            return Err(TopicError::new(ResponseError::LeaderNotAvailable, message));
+        }
+    };
+    (piece.from, piece.to) = (right.from, Some(right.to));
+    let others = now.isr.iter().copied().filter(|node| *node != leader);
+    let compared = others.map(|node| compare(state, (leader, node), &right, &piece, now));
+    let mut compared: Vec<_> = join_all(compared).await.into_iter().flatten().collect();
+    // Each follower of the majority blames the leader.
+    compared.dedup();
+    let behind = now.settled().filter(|node| !now.isr.contains(node));
+    let behind = behind.map(|node| Finding {
+        node,
+        is_damaged: false,
+        reason: "not compared, as it is not in sync".to_owned(),
+    });
+    Ok(Verified {
+        next: (right.to > right.from).then_some(right.to),
+        bytes: right.bytes,
+        findings: compared.into_iter().chain(behind).collect(),
+    })
+}
+
+/// Compares an in-sync replica with its leader. `now` is the partition in the metadata that the comparison is based on.
+async fn compare(
+    state: &Arc<BrokerState>,
+    (leader, node): (i32, i32),
+    right: &Sum,
+    piece: &RecordRange,
+    now: &PartitionState,
+) -> Option<Finding> {
+    let finding = |is_damaged, reason| {
+        Some(Finding {
+            node,
+            is_damaged,
+            reason,
+        })
+    };
+    let unread = |reason: &str| finding(false, format!("not compared: {reason}"));
+    match read_at(state, node, piece).await {
+        Read::Nothing(reason) => return unread(&reason),
+        // The node repairs its replica itstate.cluster.
+        Read::Damaged(reason) => return finding(true, reason),
+        read => drop(difference(right, &read)?),
+    }
+    // Records may have been deleted between the two reads, so read both again.
+    let right = match read_at(state, leader, piece).await {
+        Read::Sum(right) => right,
+        Read::Damaged(reason) | Read::Nothing(reason) => return unread(&reason),
+    };
+    let read = read_at(state, node, piece).await;
+    if let Read::Nothing(reason) = &read {
+        return unread(reason);
+    }
+    let reason = difference(&right, &read)?;
+    // A replica that has left the ISR meanwhile is not damaged, only behind.
+    let is_current = state.cluster.catch_up().await;
+    let image = state.cluster.image();
+    let topic = image.topic_by_id(piece.topic);
+    let is_same = topic.and_then(|topic| topic.partition(piece.partition)) == Some(now);
+    if !is_current || !is_same {
+        return unread("its replicas changed meanwhile");
+    }
+    let (node, reason) = if outvotes_leader(state, &read, piece, now).await {
+        (
+            leader,
+            format!(
+                "its records {} to {} differ from those of most replicas",
+                right.from, right.to
+            ),
+        )
+    } else {
+        (node, reason)
+    };
+    let request = PeerRequest::ReplaceReplica {
+        topic: piece.topic,
+        partition: piece.partition,
+    };
+    let reason = match ask_of_checks(&state.cluster, node, &request).await {
+        Ok(_) => reason,
+        Err(error) => format!("{reason}; the request to copy it again failed: {error}"),
+    };
+    Some(Finding {
+        node,
+        is_damaged: true,
+        reason,
+    })
+}
+
+/// Whether most in-sync replicas read the same complete range as a follower that differs from the leader.
+async fn outvotes_leader(
+    state: &Arc<BrokerState>,
+    read: &Read,
+    piece: &RecordRange,
+    now: &PartitionState,
+) -> bool {
+    let reads = join_all(now.isr.iter().map(|node| read_at(state, *node, piece))).await;
+    let is_complete = matches!(read, Read::Sum(sum) if Some(sum.to) == piece.to);
+    is_complete && reads.iter().filter(|other| *other == read).count() * 2 > now.isr.len()
+}
+
+async fn read_at(state: &Arc<BrokerState>, node: i32, piece: &RecordRange) -> Read {
+    // A single node has no port for other nodes.
+    if node == state.cluster.identity.node_id {
+        return read_here(state, piece.clone()).await;
+    }
+    let request = PeerRequest::Read(piece.clone());
+    match ask_of_checks(&state.cluster, node, &request).await {
+        Ok(PeerAnswer::Read(read)) => read,
+        Ok(answer) => Read::Nothing(format!("node {node} responded with {answer:?}")),
+        Err(error) => Read::Nothing(error.to_string()),
+    }
+}
+
+async fn ask_of_checks(
+    cluster: &Cluster,
+    node: i32,
+    request: &PeerRequest,
+) -> std::io::Result<PeerAnswer> {
+    cluster
+        .ask_node(node, Purpose::Checks, request, RecordRange::TIMEOUT)
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_differ_by_what_they_have_and_not_by_what_was_compacted_or_deleted() {
+        let right = Sum {
+            from: 5,
+            to: 9,
+            bytes: 70,
+            crc: 1,
+            has_holes: false,
+        };
+        let has = |change: &dyn Fn(&mut Sum)| {
+            let mut sum = right.clone();
+            change(&mut sum);
+            difference(&right, &Read::Sum(sum)).is_some()
+        };
+        assert!(!has(&|_| ()));
+        assert!(has(&|sum| sum.crc = 2));
+        assert!(has(&|sum| sum.to = 8));
+        assert!(!has(&|sum| (sum.from, sum.crc) = (7, 2)));
+        assert!(!has(&|sum| (sum.has_holes, sum.crc) = (true, 2)));
+        assert!(difference(&right, &Read::Damaged(String::new())).is_some());
+    }
+}

@@ -1,0 +1,330 @@
+//! Encodes a fetch response. Its fields are written into memory; between them are the records, as ranges of
+//! log files.
+//!
+//! The generated encoder copies records into one buffer; this one copies only small ranges of write buffers. Versions 4 to 18.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use dlog_broker_context::reads::read::FetchedPartition;
+use dlog_broker_context::reads::wanted::TopicKey;
+use dlog_broker_context::replication::{Compacted, LOCAL_START_TAG};
+use dlog_broker_context::reply::{Reply, ReplyPart};
+use dlog_metadata::{BrokerImage, Endpoint};
+use dlog_protocol::{ProtocolError, RawRequest, put_varint};
+use dlog_storage::disk::DiskFile;
+use dlog_storage::{AbortedTransaction, SliceBytes};
+use kafka_protocol::ResponseError;
+
+/// Versions from this one on contain the endpoints of the leaders that they name.
+const NODE_ENDPOINTS: i16 = 16;
+
+/// Approximate size of the metadata of a partition, in bytes.
+const PARTITION_BYTES: usize = 64;
+
+/// A range of a write buffer up to this size is copied between the fields, which costs less than a piece of its own.
+const MAX_INLINE_RANGE_BYTES: usize = 8 << 10;
+
+/// Limit of these copies in a response to a client. They are outside the budget of the write buffers, and clients are many.
+pub(super) const CLIENT_INLINE_BYTES: usize = 16 << 10;
+
+/// The same limit for a follower, which has one fetch at a time.
+pub(super) const FOLLOWER_INLINE_BYTES: usize = 512 << 10;
+
+/// Collects the pieces of a response.
+struct Pieces {
+    version: i16,
+    buffer: BytesMut,
+    parts: Vec<ReplyPart>,
+    /// The first piece stays writable until the length is known.
+    first: Option<BytesMut>,
+    len: usize,
+    /// Number of record bytes that may still be copied into `buffer`.
+    inline_bytes: usize,
+}
+
+/// The response for a session that cannot be used.
+pub(super) fn error(raw: &RawRequest, error: ResponseError) -> Result<Reply, ProtocolError> {
+    let mut pieces = Pieces::new(raw, 64);
+    pieces.head(0, error.code(), 0);
+    pieces.array_len(0);
+    pieces.no_tags();
+    let mut reply = pieces.finish(raw)?;
+    reply.errors.push(error.code());
+    Ok(reply)
+}
+
+/// The response with these results.
+pub(super) fn response(
+    raw: &RawRequest,
+    throttle_ms: i32,
+    session_id: i32,
+    results: &[FetchedPartition],
+    leaders: &[(BrokerImage, Endpoint)],
+    max_inline_bytes: usize,
+) -> Result<Reply, ProtocolError> {
+    let small = results.iter().filter(|it| may_inline(&it.records));
+    let inline_bytes = max_inline_bytes.min(small.map(FetchedPartition::len).sum());
+    let mut pieces = Pieces::new(raw, 64 + results.len() * PARTITION_BYTES + inline_bytes);
+    pieces.inline_bytes = inline_bytes;
+    pieces.head(throttle_ms, 0, session_id);
+    // Partitions of one topic that follow each other share an entry.
+    let topics: Vec<&[FetchedPartition]> = results.chunk_by(|a, b| a.topic == b.topic).collect();
+    pieces.array_len(topics.len());
+    for partitions in topics {
+        pieces.topic(&partitions[0].topic);
+        pieces.array_len(partitions.len());
+        for partition in partitions {
+            pieces.partition(partition);
+        }
+        pieces.no_tags();
+    }
+    pieces.leaders(leaders);
+    let mut reply = pieces.finish(raw)?;
+    reply.errors.extend(
+        results
+            .iter()
+            .filter_map(|r| r.error)
+            .map(|error| error.code()),
+    );
+    Ok(reply)
+}
+
+/// Whether records are a small range that may be in a write buffer.
+fn may_inline(records: &SliceBytes) -> bool {
+    records.len() <= MAX_INLINE_RANGE_BYTES
+        && matches!(records, SliceBytes::File { file, .. } if file.descriptor().is_none())
+}
+
+impl Pieces {
+    fn new(raw: &RawRequest, capacity: usize) -> Self {
+        let mut buffer = BytesMut::with_capacity(capacity);
+        buffer.put_i32(0);
+        buffer.put_i32(raw.correlation_id);
+        let mut pieces = Self {
+            version: raw.version,
+            buffer,
+            parts: Vec::new(),
+            first: None,
+            len: 0,
+            inline_bytes: 0,
+        };
+        // The header of a flexible response ends with its tagged fields.
+        pieces.no_tags();
+        pieces
+    }
+
+    fn is_flexible(&self) -> bool {
+        self.version >= 12
+    }
+
+    fn head(&mut self, throttle_ms: i32, error: i16, session_id: i32) {
+        self.buffer.put_i32(throttle_ms);
+        if self.version >= 7 {
+            self.buffer.put_i16(error);
+            self.buffer.put_i32(session_id);
+        }
+    }
+
+    fn topic(&mut self, key: &TopicKey) {
+        match key {
+            TopicKey::Id(id) => self.buffer.put_slice(id.as_bytes()),
+            TopicKey::Name(name) => {
+                if self.is_flexible() {
+                    self.varint(name.len() + 1);
+                } else {
+                    // The name came as a string of this length.
+                    self.buffer
+                        .put_i16(i16::try_from(name.len()).unwrap_or(i16::MAX));
+                }
+                self.buffer.put_slice(name.as_bytes());
+            }
+        }
+    }
+
+    fn partition(&mut self, looked: &FetchedPartition) {
+        self.buffer.put_i32(looked.index);
+        self.buffer
+            .put_i16(looked.error.map_or(0, |error| error.code()));
+        self.buffer.put_i64(looked.high_watermark);
+        self.buffer.put_i64(looked.last_stable);
+        if self.version >= 5 {
+            self.buffer.put_i64(looked.log_start);
+        }
+        self.aborted(looked.aborted.as_deref());
+        if self.version >= 11 {
+            self.buffer.put_i32(looked.preferred.unwrap_or(-1));
+        }
+        self.records(looked);
+        self.tags(looked);
+    }
+
+    fn tags(&mut self, looked: &FetchedPartition) {
+        let has_holes = looked.compacted.holes_before > 0;
+        let count = usize::from(looked.diverging.is_some())
+            + usize::from(looked.current_leader.is_some())
+            + usize::from(has_holes)
+            + usize::from(looked.local_start.is_some());
+        if count == 0 || !self.is_flexible() {
+            return self.no_tags();
+        }
+        self.varint(count);
+        if let Some((epoch, end_offset)) = looked.diverging {
+            // Number 0, 13 bytes: epoch, end offset, no tagged fields.
+            self.buffer.put_slice(&[0, 13]);
+            self.buffer.put_i32(epoch);
+            self.buffer.put_i64(end_offset);
+            self.buffer.put_u8(0);
+        }
+        if let Some(leader) = looked.current_leader {
+            // Number 1, 9 bytes: node, epoch, no tagged fields.
+            self.buffer.put_slice(&[1, 9]);
+            self.buffer.put_i32(leader.node_id);
+            self.buffer.put_i32(leader.epoch);
+            self.buffer.put_u8(0);
+        }
+        if has_holes {
+            self.varint(Compacted::TAG as usize);
+            self.varint(3 * size_of::<i64>());
+            self.buffer.put_i64(looked.compacted.holes_before);
+            self.buffer.put_i64(looked.compacted.deleted_before);
+            self.buffer.put_u64(looked.compacted.tombstone_removals);
+        }
+        if let Some(local_start) = looked.local_start {
+            self.varint(LOCAL_START_TAG as usize);
+            self.varint(size_of::<i64>());
+            self.buffer.put_i64(local_start);
+        }
+    }
+
+    /// Ends the response with the endpoints of the leaders that it names.
+    fn leaders(&mut self, leaders: &[(BrokerImage, Endpoint)]) {
+        if leaders.is_empty() || self.version < NODE_ENDPOINTS {
+            return self.no_tags();
+        }
+        let mut field = BytesMut::new();
+        put_varint(&mut field, leaders.len() + 1);
+        for (broker, endpoint) in leaders {
+            field.put_i32(broker.node_id);
+            put_varint(&mut field, endpoint.host.len() + 1);
+            field.put_slice(endpoint.host.as_bytes());
+            field.put_i32(i32::from(endpoint.port));
+            let rack = broker.rack.as_deref();
+            put_varint(&mut field, rack.map_or(0, |rack| rack.len() + 1));
+            field.put_slice(rack.unwrap_or_default().as_bytes());
+            field.put_u8(0);
+        }
+        // One tagged field, number 0.
+        self.buffer.put_slice(&[1, 0]);
+        self.varint(field.len());
+        self.buffer.put_slice(&field);
+    }
+
+    /// The list is null for clients that also read uncommitted records.
+    fn aborted(&mut self, aborted: Option<&[AbortedTransaction]>) {
+        match aborted {
+            Some(aborted) => {
+                self.array_len(aborted.len());
+                for transaction in aborted {
+                    self.buffer.put_i64(transaction.producer_id);
+                    self.buffer.put_i64(transaction.first_offset);
+                    self.no_tags();
+                }
+            }
+            None if self.is_flexible() => self.varint(0),
+            None => self.buffer.put_i32(-1),
+        }
+    }
+
+    fn records(&mut self, looked: &FetchedPartition) {
+        let len = looked.len();
+        if self.is_flexible() {
+            self.varint(len + 1);
+        } else {
+            self.buffer.put_i32(i32::try_from(len).unwrap_or(i32::MAX));
+        }
+        match &looked.records {
+            SliceBytes::Empty => {}
+            SliceBytes::Memory(bytes) => self.push(ReplyPart::Bytes(bytes.clone())),
+            SliceBytes::File {
+                file,
+                position,
+                len,
+            } => {
+                if may_inline(&looked.records) && self.inline(&**file, *position, *len) {
+                    return;
+                }
+                self.push(ReplyPart::File {
+                    file: file.clone(),
+                    position: *position,
+                    len: *len,
+                });
+            }
+        }
+    }
+
+    /// Copies a range behind what was written so far, if it fits and a write buffer has all of it. Returns whether it did.
+    fn inline(&mut self, file: &dyn DiskFile, position: u64, len: usize) -> bool {
+        if len > self.inline_bytes {
+            return false;
+        }
+        let start = self.buffer.len();
+        self.buffer.resize(start + len, 0);
+        let is_copied = file.read_unwritten(&mut self.buffer[start..], position);
+        if is_copied {
+            self.inline_bytes -= len;
+        } else {
+            self.buffer.truncate(start);
+        }
+        is_copied
+    }
+
+    /// Puts a piece behind what was written so far.
+    fn push(&mut self, part: ReplyPart) {
+        let before = self.buffer.split();
+        self.len += before.len() + part.len();
+        if self.first.is_none() {
+            self.first = Some(before);
+        } else {
+            self.parts.push(ReplyPart::Bytes(before.freeze()));
+        }
+        self.parts.push(part);
+    }
+
+    fn array_len(&mut self, len: usize) {
+        if self.is_flexible() {
+            self.varint(len + 1);
+        } else {
+            self.buffer.put_i32(i32::try_from(len).unwrap_or(i32::MAX));
+        }
+    }
+
+    fn no_tags(&mut self) {
+        if self.is_flexible() {
+            self.buffer.put_u8(0);
+        }
+    }
+
+    fn varint(&mut self, value: usize) {
+        put_varint(&mut self.buffer, value);
+    }
+
+    fn finish(mut self, raw: &RawRequest) -> Result<Reply, ProtocolError> {
+        let rest = self.buffer.split();
+        let len = self.len + rest.len() - 4;
+        let prefix = raw.response_prefix(len)?;
+        let (mut first, rest) = match self.first.take() {
+            Some(first) => (first, rest.freeze()),
+            None => (rest, Bytes::new()),
+        };
+        first[..4].copy_from_slice(&prefix);
+        let mut parts = Vec::with_capacity(self.parts.len() + 2);
+        parts.push(ReplyPart::Bytes(first.freeze()));
+        parts.append(&mut self.parts);
+        if !rest.is_empty() {
+            parts.push(ReplyPart::Bytes(rest));
+        }
+        Ok(Reply {
+            parts,
+            ..Reply::default()
+        })
+    }
+}

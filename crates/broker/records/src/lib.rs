@@ -1,0 +1,10 @@
+//! The connection loop, produce and fetch.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+pub mod dispatch;
+pub mod fetch;
+pub mod net;
+pub mod produce;
+pub mod share_acknowledge;
+pub mod share_fetch;
