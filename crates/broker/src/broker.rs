@@ -5,18 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::{bracketed, removal, supervisor};
 use dlog_broker_context::access::{PortClients, tokens};
-use dlog_broker_context::certificates::NodeTls;
-use dlog_broker_context::cluster::{bracketed, removal, supervisor};
-use dlog_broker_context::config::{BrokerConfig, protocol};
 use dlog_broker_context::connection::from_here;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::metrics::Metrics;
-use dlog_broker_context::settings::Reloaded;
-use dlog_broker_context::share::{self, dead_letters};
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::{backup, internal_topics, reconcile, remote, served};
+use dlog_broker_context::{BrokerState, served};
+use dlog_broker_coordinators::internal_topics;
+use dlog_broker_coordinators::share::{self, dead_letters};
+use dlog_broker_hosting::reconcile;
 use dlog_broker_monitoring::probe;
+use dlog_broker_node::certificates::NodeTls;
+use dlog_broker_node::config::{BrokerConfig, protocol};
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::metrics::Metrics;
+use dlog_broker_node::settings::Reloaded;
 use dlog_broker_records::net::{accept, listener, login};
 use dlog_env::task::{BoxFuture, boxed, run_blocking};
 use dlog_env::tls::TlsServer;
@@ -149,7 +150,7 @@ async fn enter_cluster(
         let watching = tls
             .clone()
             .watch(metrics.clone(), env.clone(), stop.clone());
-        tasks.spawn(boxed(watching));
+        tasks.spawn(watching);
         let address = peer.as_ref().map(|bound| {
             let endpoint = &bound.endpoint;
             format!("{}:{}", bracketed(&endpoint.host), endpoint.port)
@@ -314,12 +315,9 @@ impl Broker {
                 .upgrade()
                 .map_or_else(Vec::new, |cluster| cluster.other_addresses())
         }));
-        tasks.spawn(boxed(supervisor::run(cluster.clone(), stop.clone())));
-        tasks.spawn(boxed(supervisor::watch_leader(
-            cluster.clone(),
-            stop.clone(),
-        )));
-        tasks.spawn(boxed(supervisor::watch_majority(cluster, stop.clone())));
+        tasks.spawn(supervisor::run(cluster.clone(), stop.clone()));
+        tasks.spawn(supervisor::watch_leader(cluster.clone(), stop.clone()));
+        tasks.spawn(supervisor::watch_majority(cluster, stop.clone()));
         entered.start_watchdog(&tasks, &stop)?;
         entered.start_voting(&tasks, &stop);
         if let Some(renewal) = entered.renewal() {
@@ -331,10 +329,10 @@ impl Broker {
             Ok((entered, opened))
         })
         .await?;
-        tasks.spawn(boxed(remote::run(state.remote.clone())));
+        tasks.spawn(dlog_broker_uploads::run(state.remote.clone()));
         state.remote.until_mark_is_read().await;
         entered.serve().await?;
-        tasks.spawn(boxed(reconcile::follow(state.host.clone())));
+        tasks.spawn(reconcile::follow(state.host.clone()));
         entered.port.serve(state.clone());
         let clients = stop.child_token();
         let (cluster, closing) = (state.cluster.clone(), clients.clone());
@@ -361,28 +359,25 @@ impl Broker {
         }
         for listener in listeners.into_iter().flatten() {
             tracing::info!(listener = listener.endpoint.listener, address = %listener.address, "listening");
-            tasks.spawn(boxed(accept::accept(
+            tasks.spawn(accept::accept(
                 listener,
                 state.clone(),
                 tasks.clone(),
                 clients.clone(),
-            )));
+            ));
         }
         let warming = state.clone();
         tasks.spawn(boxed(
             async move { internal_topics::repair_all(&warming).await },
         ));
-        tasks.spawn(boxed(login::end_revoked(state.clone())));
-        tasks.spawn(boxed(accept::end_when_superseded(state.clone())));
-        tasks.spawn(boxed(backup::run(
+        tasks.spawn(login::end_revoked(state.clone()));
+        tasks.spawn(accept::end_when_superseded(state.clone()));
+        tasks.spawn(dlog_broker_backup_tasks::run(
             state.coordinators.clone(),
             state.backups.clone(),
-        )));
-        tasks.spawn(boxed(state.mirrors.clone().run()));
-        tasks.spawn(boxed(tokens::watch(
-            state.host.clone(),
-            state.tokens.clone(),
-        )));
+        ));
+        tasks.spawn(state.mirrors.clone().run());
+        tasks.spawn(tokens::watch(state.host.clone(), state.tokens.clone()));
         let first = endpoints.into_iter().zip(&addresses).next();
         let inside = first.map(|(endpoint, (_, address))| {
             inside(&env, *address, endpoint, &state, &tasks, &clients)
@@ -394,8 +389,8 @@ impl Broker {
         let is_direct =
             |(net, _): &(Net, String)| matches!(net, Net::Inside(_)) || peer_address.is_none();
         let direct = inside.clone().filter(is_direct);
-        tasks.spawn(boxed(dead_letters::run(state.coordinators.clone(), direct)));
-        tasks.spawn(boxed(share::monitor::run(state.coordinators.clone())));
+        tasks.spawn(dead_letters::run(state.coordinators.clone(), direct));
+        tasks.spawn(share::monitor::run(state.coordinators.clone()));
         stop_on_failure.disarm();
         Ok(Self {
             state,

@@ -123,8 +123,8 @@ pub mod api {
     }
 
     pub mod fetch {
-        pub use dlog_broker_context::reads::follower_sessions::FollowerSessions;
-        pub use dlog_broker_context::reads::session::FetchSessions;
+        pub use dlog_broker_hosting::reads::follower_sessions::FollowerSessions;
+        pub use dlog_broker_hosting::reads::session::FetchSessions;
         pub use dlog_broker_records::fetch::handle;
     }
 
@@ -271,39 +271,39 @@ pub mod api {
 }
 
 pub mod backup {
-    pub use dlog_broker_context::backup::{
+    pub use dlog_broker_backup_tasks::{
         Backups, CopiesStatus, FurtherStoreResult, FurtherStoreTask, MendRequest, RestoreRequest,
         Restoring, RestoringTopic, StoreResult, StoreTask,
     };
 }
 
 pub mod cluster {
-    pub use dlog_broker_context::cluster::{
+    pub use dlog_broker_cluster::{
         Answer, Cluster, Command, CredentialChange, Held, IsrProposal, Lane, Links, Peers, Purpose,
         QuotaChange, Registration, Report, SecurityChange, Traffic, bracketed,
     };
-    pub use dlog_broker_context::config::PEER_LISTENER;
+    pub use dlog_broker_node::config::PEER_LISTENER;
 
     pub mod health {
-        pub use dlog_broker_context::cluster::health::{Lagging, LaggingPartition};
+        pub use dlog_broker_cluster::health::{Lagging, LaggingPartition};
     }
 
     pub mod message {
-        pub use dlog_broker_context::cluster::message::{
+        pub use dlog_broker_cluster::message::{
             Ahead, Connected, ConnectedClient, Denial, DeniedRequests, FullDisk, Held, Hello,
             Joining, Member, Offline, OfflineReplica, PeerAnswer, PeerRequest, Position, Read,
             RecordRange, Report, Sum, Times,
         };
 
         pub mod mirror {
-            pub use dlog_broker_context::cluster::message::mirror::{
+            pub use dlog_broker_cluster::message::mirror::{
                 Committed, CopiedOffsets, Findings, GroupOffsets, MirrorAnswer, MirrorRequest,
                 NodeReport, Progress,
             };
         }
 
         pub mod remote {
-            pub use dlog_broker_context::cluster::message::uploads::{
+            pub use dlog_broker_cluster::message::uploads::{
                 CopyState, Mend, Mended, NodeCopies, NotedEnd, OffloadedState, RemoteAnswer,
                 RemoteRequest, TieredFigures, TieredPartition,
             };
@@ -311,55 +311,54 @@ pub mod cluster {
     }
 
     pub mod mirror {
-        pub use dlog_broker_context::cluster::mirror_commands::{
+        pub use dlog_broker_cluster::mirror_commands::{
             MIRRORED_SETTINGS, MirrorChange, MirrorStep, PlanChange, SourceTopic,
         };
     }
 
     pub mod moves {
-        pub use dlog_broker_context::cluster::moves::{Each, Election, PartitionName};
+        pub use dlog_broker_cluster::moves::{Each, Election, PartitionName};
     }
 
     pub mod tiering {
-        pub use dlog_broker_context::cluster::tiering_commands::TieringStep;
+        pub use dlog_broker_cluster::tiering_commands::TieringStep;
     }
 }
 
 pub mod compaction {
-    pub use dlog_broker_context::compaction::{Cleaners, Compaction};
+    pub use dlog_broker_hosting::compaction::{Cleaners, Compaction};
 }
 
 pub mod coordinator {
-    pub use dlog_broker_context::coordinator::{
-        CoordinatorState, Coordinators, Kind, Place, Shard, Stored,
-    };
+    pub use dlog_broker_coordinators::CoordinatorState;
+    pub use dlog_broker_coordinators::coordinator::{Coordinators, Kind, Place, Shard, Stored};
 }
 
 pub mod expiry_clock {
-    pub use dlog_broker_context::expiry_clock::{Bounds, ExpiryClock, FILE, Reading};
+    pub use dlog_broker_node::expiry_clock::{Bounds, ExpiryClock, FILE, Reading};
 
     pub mod rule {
-        pub use dlog_broker_context::expiry_clock::rule::{
+        pub use dlog_broker_node::expiry_clock::rule::{
             Bounds, Change, Reading, Saved, Step, TOLERANCE_MS, TrustedTime, bounds,
         };
     }
 }
 
 pub mod groups {
-    pub use dlog_broker_context::groups::{
+    pub use dlog_broker_coordinators::groups::{
         ForgottenTopics, GroupKind, Groups, OFFSETS_TOPIC, Shard, confirmed_shard_of,
         consumer_settings, shard_of, share_settings, show_topics,
     };
 }
 
 pub mod guard {
-    pub use dlog_broker_context::disk_space::{
+    pub use dlog_broker_node::disk_space::{
         DiskGuard, Figures, Level, Limits, RESERVE_FILE, Refused, check_interval,
         make_room_to_open, used_ratio,
     };
 
     pub mod policy {
-        pub use dlog_broker_context::disk_space::policy::{
+        pub use dlog_broker_node::disk_space::policy::{
             Admission, Level, Limits, MAX_THROTTLE_MS, Refused, ReserveFile, level, reserve_file,
             used_percent, used_ratio,
         };
@@ -367,35 +366,35 @@ pub mod guard {
 }
 
 pub mod host {
-    pub use dlog_broker_context::host::HostState;
+    pub use dlog_broker_hosting::HostState;
 }
 
 pub mod identity {
-    pub use dlog_broker_context::identity::{
+    pub use dlog_broker_node::identity::{
         FILE, Identity, adopt, kafka_uuid, load_or_create, parse_kafka_uuid, read, write,
     };
 }
 
 pub mod internal_topics {
-    pub use dlog_broker_context::internal_topics::{
+    pub use dlog_broker_coordinators::internal_topics::{
         ALL, PROBE_CLIENT_ID, PROBE_TOPIC, completed, is_closed_to, is_internal, refuse,
     };
 }
 
 pub mod loggers {
-    pub use dlog_broker_context::loggers::{LEVELS, Loggers, ROOT};
+    pub use dlog_broker_node::loggers::{LEVELS, Loggers, ROOT};
 }
 
 pub mod login_folder {
-    pub use dlog_broker_context::mounted_credentials::{PASSWORD, USERNAME, read};
+    pub use dlog_broker_node::mounted_credentials::{PASSWORD, USERNAME, read};
 }
 
 pub mod metrics {
-    pub use dlog_broker_context::metrics::{Metrics, RequestTimer, TopicMetrics, Waits, Watched};
+    pub use dlog_broker_node::metrics::{Metrics, RequestTimer, TopicMetrics, Waits, Watched};
 }
 
 pub mod mirror {
-    pub use dlog_broker_context::mirror::{
+    pub use dlog_broker_mirror::{
         Cutover, MirrorQuestion, MirrorReply, MirrorTask, Mirrors, ReadSourceFile,
         ReadSourceTokens, SourceFile, SourceWithTokens,
     };
@@ -444,13 +443,14 @@ pub mod net {
 }
 
 pub mod node {
-    pub use dlog_broker_context::node::{NodeState, UpkeepWork};
+    pub use dlog_broker_node::NodeState;
+    pub use dlog_broker_node::state::UpkeepWork;
 }
 
 pub mod observe {
 
     pub mod admin {
-        pub use dlog_broker_admin_apis::operator::messages::{
+        pub use dlog_broker_context::operator_messages::{
             AclCheck, FurtherQuestion, FurtherReply, KEY, Question, Reply,
         };
     }
@@ -478,11 +478,12 @@ pub mod observe {
     }
 
     pub mod status {
-        pub use dlog_broker_context::cluster::status::{Named, NodeStatus, Status};
+        pub use dlog_broker_cluster::status::{Named, NodeStatus, Status};
     }
 
     pub mod verify {
-        pub use dlog_broker_monitoring::verify::{Finding, Read, RecordRange, Sum, Verified};
+        pub use dlog_broker_context::operator_messages::{Finding, Verified};
+        pub use dlog_broker_monitoring::verify::{Read, RecordRange, Sum};
     }
 
     pub mod vitals {
@@ -491,7 +492,7 @@ pub mod observe {
 }
 
 pub mod partitions {
-    pub use dlog_broker_context::partitions::{
+    pub use dlog_broker_node::partitions::{
         Agendas, AppendCondition, CopyError, FetchNotice, FetcherMessage, FlushedPartitions,
         Followers, Held, HostedTopic, Notified, Partition, PartitionAlerts, PartitionKey,
         Partitions, PeriodicTask, ReporterMessage, ServedBy, Standing, Tiering, TopicLock,
@@ -501,49 +502,49 @@ pub mod partitions {
 }
 
 pub mod producer_ids {
-    pub use dlog_broker_context::producer_ids::ProducerIds;
+    pub use dlog_broker_coordinators::producer_ids::ProducerIds;
 }
 
 pub mod remote {
-    pub use dlog_broker_context::remote::{Remote, location};
+    pub use dlog_broker_uploads::{Remote, location};
 }
 
 pub mod replication {
-    pub use dlog_broker_context::replication::Replication;
+    pub use dlog_broker_hosting::replication::Replication;
 }
 
 pub mod request_id {
-    pub use dlog_broker_context::request_id::current;
+    pub use dlog_broker_node::request_id::current;
 }
 
 pub mod runs {
-    pub use dlog_broker_context::run_history::{Registered, Runs};
+    pub use dlog_broker_node::run_history::{Registered, Runs};
 }
 
 pub mod settings {
-    pub use dlog_broker_context::settings::{CurrentSettings, Reloaded, Settings};
+    pub use dlog_broker_node::settings::{CurrentSettings, Reloaded, Settings};
 }
 
 pub mod share {
-    pub use dlog_broker_context::share::{
+    pub use dlog_broker_coordinators::share::{
         AcquireResult, AcquiredRecords, RecordRequest, ShareGroups, SharePart, ShareRefusal,
         TopicPartition, limits,
     };
 
     pub mod persister {
-        pub use dlog_broker_context::share::persister::{
+        pub use dlog_broker_coordinators::share::persister::{
             PendingWrite, delete, initialize, read, summary, write,
         };
     }
 
     pub mod setup {
-        pub use dlog_broker_context::share::setup::{
+        pub use dlog_broker_coordinators::share::setup::{
             delete, delete_all, initialize, key, parts_of, record_change, set_starts,
         };
     }
 
     pub mod store {
-        pub use dlog_broker_context::share::store::{
+        pub use dlog_broker_coordinators::share::store::{
             Change, STATE_TOPIC, ShareStateKind, ShareStates, delete, initialize, outcome, read,
             summary, write,
         };
@@ -555,18 +556,18 @@ pub mod state {
 }
 
 pub mod topics {
-    pub use dlog_broker_context::topics::{NewTopic, TopicError, check_name};
+    pub use dlog_broker_coordinators::topics::{NewTopic, TopicError, check_name};
 }
 
 pub mod transactions {
-    pub use dlog_broker_context::transactions::{
+    pub use dlog_broker_coordinators::transactions::{
         Membership, STATE_TOPIC, Shard, TransactionEnds, TransactionKind, Transactions, join,
         prepare_producer_ids, through_groups, verification_is_on,
     };
 }
 
 pub mod upkeep {
-    pub use dlog_broker_context::maintenance::{Deletions, Upkeep, retire_topic};
+    pub use dlog_broker_hosting::maintenance::{Deletions, Upkeep, retire_topic};
 }
 
 pub mod view {
@@ -575,6 +576,6 @@ pub mod view {
 }
 
 pub use dlog_broker_context::BrokerState;
-pub use dlog_broker_context::partitions::directories::folder_of_deleted;
+pub use dlog_broker_node::partitions::directories::folder_of_deleted;
 
 pub use crate::recover as refound;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use dlog_broker_context::config::BrokerConfig;
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_node::config::BrokerConfig;
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_storage::FlushPolicy;
 use dlog_storage::disk::{Disk, RealDisk, UnsyncedDisk};
 use tempfile::TempDir;

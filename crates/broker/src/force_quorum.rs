@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::identity;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity;
 use dlog_controller::{MetadataState, StoredMetadata, VoterId, elections};
 use dlog_env::Env;
 use dlog_metadata::record::PartitionState;
@@ -106,7 +106,7 @@ pub fn peers(env: &Env, data_dir: &Path) -> Result<Vec<String>> {
         .brokers()
         .filter(|broker| broker.node_id != own.node_id);
     Ok(others
-        .filter_map(|broker| dlog_broker_context::cluster::address_in(&image, broker.node_id))
+        .filter_map(|broker| dlog_broker_cluster::address_in(&image, broker.node_id))
         .collect())
 }
 
@@ -172,7 +172,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         directory: env.random.uuid(),
     };
     let mut image = (*state.image).clone();
-    let address = dlog_broker_context::cluster::address_in(&image, voter.node).unwrap_or_default();
+    let address = dlog_broker_cluster::address_in(&image, voter.node).unwrap_or_default();
     if let Some(own) = image.broker(voter.node).cloned() {
         // Otherwise its next registration would be taken for that of an empty disk.
         image.apply(&MetadataRecord::BrokerRegistered {
@@ -192,7 +192,7 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         .mirrors()
         .map(|(name, mirror)| mirror.paused().into_record(name))
         .collect();
-    let stale = dlog_broker_context::tiering::mark_all_stale(&image);
+    let stale = dlog_broker_node::tiering::mark_all_stale(&image);
     (paused.iter().chain(&stale)).try_for_each(|record| image.apply(record))?;
     dlog_controller::found_quorum(&logs, &raft, voter, &address, &image, Some(&state))?;
     identity::adopt(&*logs.disk, data_dir, voter)?;

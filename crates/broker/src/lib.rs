@@ -42,17 +42,17 @@ mod startup;
 
 /// The configuration of a broker.
 pub mod config {
-    pub use dlog_broker_context::config::{BrokerConfig, ListenerConfig, Protocol, TLS_SCHEME};
+    pub use dlog_broker_node::config::{BrokerConfig, ListenerConfig, Protocol, TLS_SCHEME};
 }
 
 /// The errors of a broker.
 pub mod error {
-    pub use dlog_broker_context::error::{BrokerError, Result, storage_error_code};
+    pub use dlog_broker_node::error::{BrokerError, Result, storage_error_code};
 }
 
 pub use broker::Broker;
 pub use config::{BrokerConfig, ListenerConfig};
-pub use dlog_broker_context::settings::Reloaded;
+pub use dlog_broker_node::settings::Reloaded;
 pub use error::{BrokerError, Result};
 pub use startup::journal::OfflineJournal;
 

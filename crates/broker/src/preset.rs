@@ -3,11 +3,11 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use dlog_broker_context::cluster::{Command, SecurityChange};
-use dlog_broker_context::config::DevelopmentAccess;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::{NewTopic, check_name};
+use dlog_broker_cluster::{Command, SecurityChange};
+use dlog_broker_context::BrokerState;
+use dlog_broker_coordinators::topics::{NewTopic, check_name};
+use dlog_broker_node::config::DevelopmentAccess;
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_security::{AccessMode, Secret, UserName};
 
 use crate::startup::password_change;

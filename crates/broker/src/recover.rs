@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use dlog_backup::Archive;
 use dlog_backup::recovery::Recovery;
-use dlog_broker_context::certificates::NodeTls;
-use dlog_broker_context::cluster::{Links, bootstrap};
-use dlog_broker_context::config::BrokerConfig;
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_cluster::{Links, bootstrap};
+use dlog_broker_node::certificates::NodeTls;
+use dlog_broker_node::config::BrokerConfig;
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::disk::{self, DirLock, Disk};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 // The paths of version 0.1.
 #[doc(hidden)]
 pub use crate::force_quorum::{Recovered, force_quorum as recover, peers};
-use dlog_broker_context::identity::{self, Identity};
+use dlog_broker_node::identity::{self, Identity};
 
 use crate::startup;
 

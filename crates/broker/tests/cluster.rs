@@ -8,7 +8,7 @@ use std::sync::Arc;
 use common::nodes::Nodes;
 use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::{Broker, ListenerConfig};
-use dlog_broker_context::cluster::{Answer, Command, Registration};
+use dlog_broker_cluster::{Answer, Command, Registration};
 use dlog_controller::MetadataState;
 use dlog_controller::elections::LostData;
 use dlog_env::Env;

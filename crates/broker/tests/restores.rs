@@ -14,7 +14,7 @@ use dlog_backup::verify::{self, Depth};
 use dlog_backup::{Archive, clean, clusters};
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::recover::RecoveryFolder;
-use dlog_broker_context::cluster::Command;
+use dlog_broker_cluster::Command;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::Restore;
 use dlog_objects::{SimFaults, SimObjects, Store};
@@ -245,7 +245,7 @@ async fn a_changed_or_truncated_segment_is_found_and_stops_its_restore() {
         until("the problem", || problems(&server).contains(&segment)).await;
         let state = server.broker.state();
         let unclean = Command::Elect {
-            election: dlog_broker_context::cluster::moves::Election::Unclean,
+            election: dlog_broker_cluster::moves::Election::Unclean,
             partitions: None,
         };
         state.cluster.submit(unclean).await.unwrap();

@@ -3,7 +3,7 @@
 use common::nodes::Nodes;
 use common::slow_disk::{RECORDS, SlowDisk};
 use common::{Produced, batch, produce_request, until};
-use dlog_broker_context::cluster::Command;
+use dlog_broker_cluster::Command;
 use dlog_env::Env;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::verdicts::{self, Sign, Stage, Verdict};

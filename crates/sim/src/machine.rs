@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use dlog_broker::{Broker, BrokerConfig, ListenerConfig};
-use dlog_broker_context::cluster::Command;
-use dlog_broker_context::config::PEER_LISTENER;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::Command;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::config::PEER_LISTENER;
 use dlog_env::task::BoxFuture;
 use dlog_env::{Env, Net, Random, SimNet, SplitMix, Stores};
 use dlog_storage::disk::{self, Disk, SimDisk, SimFault, Space};

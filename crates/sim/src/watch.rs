@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_controller::{MetadataState, VoterId};
 use dlog_metadata::{MetadataImage, verdicts};
 use dlog_storage::record::{Batch, Record};

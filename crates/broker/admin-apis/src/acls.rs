@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_broker_client_apis::message_parts::{outcome, text};
-use dlog_broker_context::cluster::SecurityChange;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_cluster::SecurityChange;
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::MetadataImage;
 use dlog_security::AccessMode;
 use dlog_security::acl::{Acl, AclError, AclFields, AclFilter, Operation, Resource};

@@ -2,8 +2,8 @@
 //! IncrementalAlterConfigs, but old tools send it).
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;

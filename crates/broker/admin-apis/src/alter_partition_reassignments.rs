@@ -1,9 +1,9 @@
 //! AlterPartitionReassignments (key 45, KIP-455): moves partitions to other brokers, or cancels moves.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::cluster::moves::PartitionName;
-use dlog_broker_context::cluster::{Answer, Command};
-use dlog_broker_context::context::Context;
+use dlog_broker_cluster::moves::PartitionName;
+use dlog_broker_cluster::{Answer, Command};
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,

@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs (key 34, KIP-113). The server has a single data folder, so partitions cannot be moved
 //! to another one.
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{

@@ -1,9 +1,9 @@
 //! DescribeClientQuotas and AlterClientQuotas (keys 48 and 49, KIP-546): the quotas of users, client ids and addresses.
 
 use dlog_broker_client_apis::message_parts::{named_once, outcome, text};
-use dlog_broker_context::cluster::{QuotaChange, SecurityChange};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_cluster::{QuotaChange, SecurityChange};
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::quota::{QuotaEntity, QuotaFilter, QuotaName, Wanted};
 use kafka_protocol::ResponseError;

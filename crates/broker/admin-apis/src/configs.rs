@@ -6,16 +6,16 @@ pub(super) mod in_force;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::loggers::Loggers;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_node::loggers::Loggers;
 use dlog_metadata::ConfigResource;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
-pub(super) use dlog_broker_context::loggers::BROKER_LOGGER;
+pub(super) use dlog_broker_node::loggers::BROKER_LOGGER;
 
 /// Kafka's `ConfigResource.Type`.
 pub const TOPIC: i8 = 2;
@@ -37,7 +37,7 @@ pub fn resource(kind: i8, name: &str) -> Result<ConfigResource, TopicError> {
             "Default topic resources are not allowed.",
         )),
         TOPIC => {
-            dlog_broker_context::topics::check_name(name)?;
+            dlog_broker_coordinators::topics::check_name(name)?;
             Ok(ConfigResource::Topic(name.to_owned()))
         }
         BROKER if name.is_empty() => Ok(ConfigResource::Broker(None)),

@@ -1,10 +1,10 @@
 //! CreatePartitions (key 37): more partitions for existing topics (KIP-195).
 
 use dlog_broker_client_apis::message_parts::{named_once, text};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::{Mutations, Rights};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::internal_topics;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::internal_topics;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,

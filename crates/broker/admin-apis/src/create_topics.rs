@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use dlog_broker_client_apis::message_parts::{named_once, text};
 use dlog_broker_context::access::{Mutations, Rights};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::{NewTopic, TopicError};
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_coordinators::topics::{NewTopic, TopicError};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::{Operation, Resource};
 use dlog_sort::ColdSort;

@@ -4,7 +4,7 @@
 //! because clients guess the release of a server from its list of APIs.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_security::Principal;
 use dlog_security::acl::{Operation, Resource, ResourceType};
 use kafka_protocol::ResponseError;

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use dlog_broker_client_apis::permission::check_group;
+use dlog_broker_cluster::audit::Subject;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::audit::Subject;
-use dlog_broker_context::context::Context;
 use dlog_broker_context::reply::Outcome;
 use dlog_groups::{GroupError, Reply};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
@@ -59,9 +59,9 @@ async fn answer(ctx: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResp
 
 async fn delete(ctx: &Context, rights: &Rights<'_>, group_id: &str) -> Result<(), GroupError> {
     check_group(rights, Operation::Delete, group_id)?;
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, group_id).await?;
     let is_share_group = shard.read(|groups| groups.share_state_topics(group_id).is_ok());
-    dlog_broker_context::share::setup::delete_all(&ctx.state, &shard, group_id).await?;
+    dlog_broker_coordinators::share::setup::delete_all(&ctx.state, &shard, group_id).await?;
     let asked = shard.ask(&ctx.state, |groups, time, token, effects| {
         groups.delete_group(time, group_id, token, effects);
     });

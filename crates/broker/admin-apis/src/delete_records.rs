@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::error::storage_error_code;
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::partitions::{TopicRef, Waiting};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_coordinators::internal_topics::is_internal;
+use dlog_broker_node::error::storage_error_code;
+use dlog_broker_node::partitions::{TopicRef, Waiting};
 use dlog_metadata::configs::topic::is_deletion_protected;
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use dlog_broker_client_apis::message_parts::{named_once, text};
+use dlog_broker_cluster::plan::deletion;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::{Mutations, Rights};
-use dlog_broker_context::cluster::plan::deletion;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::internal_topics;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::internal_topics;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;

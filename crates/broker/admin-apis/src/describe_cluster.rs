@@ -1,7 +1,7 @@
 //! DescribeCluster (key 60): the brokers of the cluster (KIP-700).
 
 use dlog_broker_client_apis::authorized;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::endpoints::reachable_brokers;
 use dlog_security::acl::Resource;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;

@@ -1,9 +1,9 @@
 //! DescribeConfigs (key 32): settings and their sources (KIP-133, KIP-226, KIP-569).
 
 use dlog_broker_client_apis::message_parts::{named_once, text};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::configs::broker::BROKER_CONFIGS;
 use dlog_metadata::configs::client_metrics::CLIENT_METRICS_CONFIGS;
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};

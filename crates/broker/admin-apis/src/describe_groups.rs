@@ -3,8 +3,8 @@
 use dlog_broker_client_apis::authorized;
 use dlog_broker_client_apis::message_parts::{named_once, text};
 use dlog_broker_client_apis::permission::check_group;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_groups::{GroupDescription, GroupError, GroupState, MemberDescription};
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -42,7 +42,7 @@ async fn describe(
     group_id: &str,
 ) -> Result<GroupDescription, GroupError> {
     check_group(rights, Operation::Describe, group_id)?;
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, group_id).await?;
     shard.read(|groups| groups.describe_group(group_id))
 }
 

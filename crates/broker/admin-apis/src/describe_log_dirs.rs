@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::HostedTopic;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_node::partitions::HostedTopic;
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 use dlog_security::acl::{Operation, Resource};
 use dlog_sort::ColdSort;

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::TopicRef;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_node::partitions::TopicRef;
 use dlog_security::acl::Operation;
 use dlog_storage::ProducerSummary;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;

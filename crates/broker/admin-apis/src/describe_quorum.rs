@@ -1,8 +1,8 @@
 //! DescribeQuorum (key 55, KIP-595): the members of the metadata quorum, and the end of each one's log.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::config::PEER_LISTENER;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
+use dlog_broker_node::config::PEER_LISTENER;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_quorum_response::{

@@ -3,10 +3,10 @@
 use dlog_broker_client_apis::authorized;
 use dlog_broker_client_apis::message_parts::text;
 use dlog_broker_client_apis::metadata::SeenPartition;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::topics;
+use dlog_broker_coordinators::internal_topics::is_internal;
+use dlog_broker_coordinators::topics;
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;

@@ -2,8 +2,8 @@
 
 use dlog_broker_client_apis::message_parts::{named_once, text};
 use dlog_broker_client_apis::permission::check_transactional_id;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_security::acl::{Operation, Resource};
 use dlog_transactions::{TransactionDescription, TransactionError};
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};

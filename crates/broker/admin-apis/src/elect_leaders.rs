@@ -1,9 +1,9 @@
 //! ElectLeaders (key 43, KIP-183, KIP-460): the preferred replicas lead again, or any replica where no in-sync one is left.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::cluster::moves::{Election, PartitionName};
-use dlog_broker_context::cluster::{Answer, Command};
-use dlog_broker_context::context::Context;
+use dlog_broker_cluster::moves::{Election, PartitionName};
+use dlog_broker_cluster::{Answer, Command};
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};

@@ -1,11 +1,10 @@
 //! IncrementalAlterConfigs (key 44): sets, removes, appends to and subtracts from settings (KIP-339).
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::cluster::audit::Subject;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::loggers::{LEVELS, ROOT};
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_cluster::audit::Subject;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_node::loggers::{LEVELS, ROOT};
 use dlog_metadata::configs::group::GroupSettings;
 use dlog_metadata::configs::{self, ConfigKind, ConfigSource, split_list};
 use dlog_metadata::{ConfigResource, MetadataImage};

@@ -2,7 +2,7 @@
 //! ListClientMetricsResources of KIP-714.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;

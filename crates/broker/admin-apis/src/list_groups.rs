@@ -1,7 +1,7 @@
 //! ListGroups (key 16): with filters by state (KIP-518) and type (KIP-848).
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_groups::{GroupError, GroupListing};
 use dlog_security::acl::{Operation, Resource};
 use dlog_sort::ColdSort;

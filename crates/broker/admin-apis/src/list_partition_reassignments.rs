@@ -1,7 +1,7 @@
 //! ListPartitionReassignments (key 46, KIP-455): the partitions that are getting other replicas.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_metadata::TopicImage;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::list_partition_reassignments_response::{

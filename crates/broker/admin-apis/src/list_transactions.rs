@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use dlog_sort::ColdSort;
 use dlog_transactions::{ListFilter, ListedTransaction, TransactionError};

@@ -3,9 +3,9 @@
 use dlog_broker_client_apis::message_parts::text;
 use dlog_broker_client_apis::offsets_of_groups::open_partitions;
 use dlog_broker_client_apis::permission::check_group;
+use dlog_broker_cluster::audit::Subject;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::audit::Subject;
-use dlog_broker_context::context::Context;
 use dlog_groups::{GroupError, OffsetDelete, Reply, TopicResult};
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
@@ -50,7 +50,7 @@ async fn delete(
 ) -> Result<Vec<(TopicResult, Refused)>, GroupError> {
     let rights = ctx.rights();
     check_group(&rights, Operation::Delete, &request.group_id)?;
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, &request.group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, &request.group_id).await?;
     let (delete, refused) = known_partitions(&rights, &request);
     let asked = shard.ask_briefly(&ctx.state, |groups, time, token, effects| {
         groups.delete_offsets(time, &delete, token, effects);

@@ -2,25 +2,23 @@
 
 mod acls;
 mod forward;
-pub mod messages;
 
 use std::time::Duration;
 
+use dlog_broker_cluster::{Answer, Command, SecurityChange};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::{denied_requests, deny_rules};
-use dlog_broker_context::backup;
-use dlog_broker_context::cluster::{Answer, Command, SecurityChange};
 use dlog_broker_context::connection::clients;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::mirror::{MirrorReply, MirrorTask};
+use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_broker_context::schema_registry::RegistryRequest;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_mirror::{MirrorReply, MirrorTask};
 use dlog_broker_monitoring::{offline, verify};
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::acl_warnings::acl_warnings;
 use kafka_protocol::ResponseError;
 
 use self::acls::{access_mode, check_acls, check_may_set_mode, decision};
-use crate::operator::messages::{FurtherQuestion, FurtherReply, Question, Reply};
 
 /// Time limit of other nodes for their clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,12 +60,16 @@ fn encode(reply: &impl serde::Serialize) -> Vec<u8> {
 }
 
 /// Each arm checks the caller's rights first. Questions about the caller itself need none.
+#[deny(
+    clippy::wildcard_enum_match_arm,
+    reason = "each variant needs its own arm"
+)]
 async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<u8>, TopicError> {
     let state = &ctx.state;
     match question {
         FurtherQuestion::Store { id, task } => {
             ctx.rights().check(task.operation(), Resource::CLUSTER)?;
-            match backup::work_on_further(state, &state.backups, id, task).await {
+            match dlog_broker_backup_tasks::work_on_further(state, &state.backups, id, task).await {
                 Some(result) => Ok(encode(&FurtherReply::Store(result?))),
                 None => Ok(encode(&Reply::GoesOn)),
             }
@@ -134,6 +136,10 @@ async fn answer_further(ctx: &Context, question: FurtherQuestion) -> Result<Vec<
             state.cluster.submit(command).await?;
             Ok(encode(&Reply::Done))
         }
+        _ => Err(TopicError::new(
+            ResponseError::InvalidRequest,
+            "this release does not know the request",
+        )),
     }
 }
 
@@ -203,7 +209,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
         },
         Question::Rebalance => Command::Rebalance,
         Question::Store { id, task } => {
-            return match backup::work_on(state, &state.backups, id, task).await {
+            return match dlog_broker_backup_tasks::work_on(state, &state.backups, id, task).await {
                 Some(result) => {
                     result.map_or_else(refused, |result| Reply::Store(Box::new(result)))
                 }
@@ -219,11 +225,7 @@ async fn reply(ctx: &Context, question: Question) -> Reply {
             // A partition is compared in pieces. The first one has the line.
             if from <= 0 && verified.is_ok() {
                 let change = format!("began to verify and repair {topic}-{partition}");
-                ctx.audit(
-                    dlog_broker_context::cluster::audit::Subject::Cluster,
-                    &change,
-                    0,
-                );
+                ctx.audit(dlog_broker_cluster::audit::Subject::Cluster, &change, 0);
             }
             return verified.map_or_else(refused, Reply::Verified);
         }

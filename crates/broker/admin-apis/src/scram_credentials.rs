@@ -3,10 +3,10 @@
 //! Clients send salted passwords. *Only the keys that are derived from them leave this node.*
 
 use dlog_broker_client_apis::message_parts::{named_once, outcome, text};
+use dlog_broker_cluster::{CredentialChange, SecurityChange};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::{CredentialChange, SecurityChange};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::MetadataImage;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::scram::{Credential, Iterations, ScramMechanism};

@@ -1,8 +1,8 @@
 //! UnregisterBroker (key 64, KIP-631): removes a broker that will not come back.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::cluster::Command;
-use dlog_broker_context::context::Context;
+use dlog_broker_cluster::Command;
+use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 

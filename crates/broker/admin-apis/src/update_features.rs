@@ -2,9 +2,9 @@
 //! succeeds, because the server is there already. Any other change is refused.
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::cluster::audit::Subject;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::features::feature;
+use dlog_broker_cluster::audit::Subject;
+use dlog_broker_context::Context;
+use dlog_broker_node::features::feature;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_protocol::newer::{self, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};

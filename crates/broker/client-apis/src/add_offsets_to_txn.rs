@@ -1,9 +1,9 @@
 //! AddOffsetsToTxn (key 25): adds the partition of `__consumer_offsets` that belongs to a group to a
 //! transaction (KIP-98).
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::OFFSETS_TOPIC;
-use dlog_broker_context::transactions::add_once;
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::groups::OFFSETS_TOPIC;
+use dlog_broker_coordinators::transactions::add_once;
 use dlog_transactions::{
     AddPartitions, Producer, TopicPartition, TransactionApi, TransactionError, TransactionVersion,
 };

@@ -2,10 +2,10 @@
 //! for several transactions at once. They can also ask whether partitions are part of a transaction without
 //! adding them (KIP-890).
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::transactions::{add_once, verify};
+use dlog_broker_coordinators::internal_topics::is_internal;
+use dlog_broker_coordinators::transactions::{add_once, verify};
 use dlog_metadata::mirror::MirrorState;
 use dlog_security::acl::{Operation, Resource};
 use dlog_transactions::{

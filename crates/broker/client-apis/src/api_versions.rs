@@ -1,9 +1,8 @@
 //! ApiVersions (key 18): lists the APIs and versions that the server answers, and the levels of its features.
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::features::FEATURES;
 use dlog_broker_context::reply::{Outcome, Reply};
-use dlog_broker_context::served;
+use dlog_broker_context::{Context, served};
+use dlog_broker_node::features::FEATURES;
 use dlog_protocol::newer::{self, ExpectedNode, ExtraApi, UnregisterController};
 use dlog_protocol::{ProtocolError, RawRequest, Served, encode_response};
 use kafka_protocol::ResponseError;

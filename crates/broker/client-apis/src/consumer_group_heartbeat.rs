@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (key 68): consumer groups whose assignment the server makes (KIP-848).
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::{consumer_settings, shard_of};
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::groups::{consumer_settings, shard_of};
 use dlog_groups::{
     Assignment, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, LEAVE_EPOCH, Refused,
     Reply, STATIC_LEAVE_EPOCH, VisibleTopics,

@@ -1,8 +1,8 @@
 //! What the requests that describe consumer, share and streams groups have in common.
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::shard_of;
+use dlog_broker_coordinators::groups::shard_of;
 use dlog_groups::{GroupCoordinator, GroupError};
 use dlog_security::acl::Operation;
 

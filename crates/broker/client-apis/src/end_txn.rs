@@ -1,7 +1,7 @@
 //! EndTxn (key 26): commits or aborts a transaction (KIP-98). The answer is sent when the decision is
 //! durable. From version 5 on it has the producer's next epoch (KIP-890).
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_security::acl::Operation;
 use dlog_transactions::{
     EndTxn, Producer, Reply, TransactionApi, TransactionError, TransactionVersion,

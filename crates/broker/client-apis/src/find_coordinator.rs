@@ -1,10 +1,10 @@
 //! FindCoordinator (key 10): the node that leads the partition of a name in the topic of its coordinators. The first
 //! request for a kind of coordinator creates the topic.
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_broker_context::endpoints::endpoint_for;
-use dlog_broker_context::identity::parse_kafka_uuid;
+use dlog_broker_node::identity::parse_kafka_uuid;
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker_context::connection::Next;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::Shard;
 use dlog_broker_context::reply::{self, Outcome};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_coordinators::groups::Shard;
 use dlog_groups::{GroupError, Heartbeat, Reply, Token};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::Operation;
@@ -40,10 +39,11 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     if let Err(error) = check_group(&ctx.rights(), Operation::Read, &heartbeat.group_id) {
         return ready(Err(error));
     }
-    let shard = match dlog_broker_context::groups::shard_of(&ctx.state, &heartbeat.group_id).await {
-        Ok(shard) => shard,
-        Err(error) => return ready(Err(error)),
-    };
+    let shard =
+        match dlog_broker_coordinators::groups::shard_of(&ctx.state, &heartbeat.group_id).await {
+            Ok(shard) => shard,
+            Err(error) => return ready(Err(error)),
+        };
     if !ctx.connection.uses_software(&PIPELINING_CLIENTS) {
         return ready(shard.step(&ctx.state, |groups, time, _| {
             groups.heartbeat(time, &heartbeat)

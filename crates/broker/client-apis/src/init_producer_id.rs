@@ -1,10 +1,10 @@
 //! InitProducerId (key 22): gives a producer id to an idempotent or transactional producer. Earlier producers
 //! with the same transactional id are fenced (KIP-98, KIP-360).
 
+use dlog_broker_cluster::audit::Subject;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::audit::Subject;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::transactions::prepare_producer_ids;
+use dlog_broker_coordinators::transactions::prepare_producer_ids;
 use dlog_security::acl::{Operation, Resource};
 use dlog_transactions::{
     InitProducerId, Producer, Reply, TransactionApi, TransactionError, TransactionState,

@@ -1,6 +1,6 @@
 //! JoinGroup (key 11): joins a classic consumer group. The answer is sent when the new generation begins.
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_groups::{GroupError, JoinGroup, JoinRefused, Joined, Protocol, Reply};
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -44,7 +44,7 @@ async fn join(ctx: &Context, request: JoinGroupRequest) -> Result<Joined, JoinRe
         member_id: String::new(),
     };
     check_group(&ctx.rights(), Operation::Read, &request.group_id).map_err(refused)?;
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, &request.group_id)
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, &request.group_id)
         .await
         .map_err(refused)?;
     let join = request_of(ctx, request);

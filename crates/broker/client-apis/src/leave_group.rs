@@ -1,6 +1,6 @@
 //! LeaveGroup (key 13): one member, or from version 3 several (KIP-345).
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_groups::{GroupError, LeaveGroup, LeavingMember, LeftMember};
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
@@ -36,7 +36,7 @@ pub async fn handle(ctx: &Context, request: LeaveGroupRequest) -> LeaveGroupResp
 
 async fn leave(ctx: &Context, request: LeaveGroupRequest) -> Result<Vec<LeftMember>, GroupError> {
     check_group(&ctx.rights(), Operation::Read, &request.group_id)?;
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, &request.group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, &request.group_id).await?;
     let members = if ctx.version >= SEVERAL {
         request
             .members

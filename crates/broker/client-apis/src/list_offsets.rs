@@ -10,11 +10,10 @@ mod forward;
 
 use std::sync::Arc;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::error::storage_error_code;
-use dlog_broker_context::partitions::{Partition, ServedBy, TopicRef};
-use dlog_broker_context::reads::wanted::DEBUGGING_REPLICA;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_hosting::reads::wanted::DEBUGGING_REPLICA;
+use dlog_broker_node::error::storage_error_code;
+use dlog_broker_node::partitions::{Partition, ServedBy, TopicRef};
 use dlog_security::acl::Operation;
 use dlog_storage::TimestampOffset;
 use futures_util::future::join_all;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
 use kafka_protocol::protocol::StrBytes;
 
 /// Text for a response.

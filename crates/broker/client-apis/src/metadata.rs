@@ -3,12 +3,12 @@
 
 use std::ops::RangeInclusive;
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::{Mutations, Rights};
-use dlog_broker_context::context::Context;
 use dlog_broker_context::endpoints::reachable_brokers;
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::partitions::{HostedTopic, TopicRef};
-use dlog_broker_context::topics::{self, NewTopic};
+use dlog_broker_coordinators::internal_topics::is_internal;
+use dlog_broker_coordinators::topics::{self, NewTopic};
+use dlog_broker_node::partitions::{HostedTopic, TopicRef};
 use dlog_metadata::{MetadataImage, PartitionImage, TopicImage, verdicts};
 use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;

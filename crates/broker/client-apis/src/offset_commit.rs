@@ -1,8 +1,8 @@
 //! OffsetCommit (key 8): stores a group's offsets. The answer is sent when they are durable in
 //! `__consumer_offsets`.
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_broker_context::reply::Outcome;
 use dlog_groups::{CommitPartition, CommitTopic, GroupError, OffsetCommit, Reply, TopicResult};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
@@ -121,7 +121,7 @@ async fn commit(
     request: &OffsetCommitRequest,
     topics: Vec<CommitTopic>,
 ) -> Result<Vec<TopicResult>, GroupError> {
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, &request.group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, &request.group_id).await?;
     let commit = OffsetCommit {
         group_id: request.group_id.to_string(),
         member_id: request.member_id.to_string(),

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_broker_context::lag::ahead::Position;
 use dlog_broker_context::reply::Outcome;
 use dlog_client::LAG_TAG;
@@ -285,7 +285,7 @@ async fn find_for_member(
 ) -> Result<Vec<FetchedOffset>, GroupError> {
     check_group(rights, Operation::Describe, &group.group_id)?;
     let shard =
-        dlog_broker_context::groups::confirmed_shard_of(&ctx.state, &group.group_id).await?;
+        dlog_broker_coordinators::groups::confirmed_shard_of(&ctx.state, &group.group_id).await?;
     shard.read(|groups| {
         groups.check_offset_fetch(
             &group.group_id,
@@ -304,7 +304,7 @@ async fn find(
     stable: bool,
 ) -> Result<Vec<FetchedOffset>, GroupError> {
     check_group(rights, Operation::Describe, group_id)?;
-    let shard = dlog_broker_context::groups::confirmed_shard_of(&ctx.state, group_id).await?;
+    let shard = dlog_broker_coordinators::groups::confirmed_shard_of(&ctx.state, group_id).await?;
     shard.read(|groups| fetch(groups, group_id, asked, stable))
 }
 

@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch (key 23): the end offset of a leader epoch (KIP-320).
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::TopicRef;
+use dlog_broker_context::Context;
+use dlog_broker_node::partitions::TopicRef;
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::{Shard, shard_of, share_settings};
-use dlog_broker_context::share::setup;
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::groups::{Shard, shard_of, share_settings};
+use dlog_broker_coordinators::share::setup;
 use dlog_groups::{Assignment, GroupError, Refused, Reply, ShareHeartbeat, ShareHeartbeatAnswer};
 use dlog_security::acl::Operation;
 use dlog_share::SessionKey;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::share::delivered;
-use dlog_broker_context::share::store::{self, Change};
+use dlog_broker_coordinators::share::delivered;
+use dlog_broker_coordinators::share::store::{self, Change};
 use dlog_protocol::newer::share::{self, PartitionWrite, SummaryResult};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};

@@ -1,6 +1,6 @@
 //! SyncGroup (key 14): the leader of a classic group sends the assignment, and each member receives its part.
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_groups::{GroupError, Reply, SyncGroup, Synced};
 use dlog_security::acl::Operation;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
@@ -31,7 +31,7 @@ async fn sync(ctx: &Context, request: SyncGroupRequest) -> Result<Synced, GroupE
     if ctx.version >= PROTOCOL && !names_protocol {
         return Err(GroupError::InconsistentGroupProtocol);
     }
-    let shard = dlog_broker_context::groups::shard_of(&ctx.state, &request.group_id).await?;
+    let shard = dlog_broker_coordinators::groups::shard_of(&ctx.state, &request.group_id).await?;
     let sync = SyncGroup {
         group_id: request.group_id.to_string(),
         member_id: request.member_id.to_string(),

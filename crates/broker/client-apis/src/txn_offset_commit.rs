@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::{self, OFFSETS_TOPIC, Shard};
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::transactions::{self, Membership};
+use dlog_broker_coordinators::groups::{self, OFFSETS_TOPIC, Shard};
+use dlog_broker_coordinators::transactions::{self, Membership};
 use dlog_groups::{
     CommitPartition, CommitTopic, Effect, GroupError, OffsetCommit, Producer, Reply, TopicResult,
 };

@@ -7,12 +7,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::error::storage_error_code;
-use dlog_broker_context::groups::OFFSETS_TOPIC;
-use dlog_broker_context::partitions::{Partition, append_marker};
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::transactions::{end_marker, through_groups};
+use dlog_broker_coordinators::groups::OFFSETS_TOPIC;
+use dlog_broker_coordinators::transactions::{end_marker, through_groups};
+use dlog_broker_node::error::storage_error_code;
+use dlog_broker_node::partitions::{Partition, append_marker};
 use dlog_coordination::{PersistError, Producer, TransactionMarker};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 use dlog_security::acl::{Operation, Resource};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use dlog_broker_hosting::reads::current_leader::CurrentLeader;
+use dlog_broker_node::config::PEER_LISTENER;
 use dlog_metadata::{BrokerImage, Endpoint, MetadataImage, schemas_topic};
 
-use crate::config::PEER_LISTENER;
 use crate::context::Context;
-use crate::reads::current_leader::CurrentLeader;
 
 /// The brokers that clients may connect to, with the endpoint for this client.
 pub fn reachable_brokers<'a>(

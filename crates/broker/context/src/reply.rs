@@ -6,10 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use dlog_broker_node::metrics::Waits;
 use dlog_protocol::EncodedResponse;
 use dlog_storage::disk::DiskFile;
-
-use crate::metrics::Waits;
 
 /// A piece of a reply.
 #[derive(Clone, Debug)]

@@ -5,22 +5,23 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use dlog_broker_backup_tasks::Backups;
+use dlog_broker_coordinators::CoordinatorState;
+use dlog_broker_hosting::reads::follower_sessions::FollowerSessions;
+use dlog_broker_hosting::reads::session::FetchSessions;
+use dlog_broker_mirror::Mirrors;
+use dlog_broker_node::loggers::Loggers;
+
 use crate::access::commit_lines::CommitLines;
 use crate::access::denials::Denials;
 use crate::access::passwords::Passwords;
 use crate::access::profiles::Profiles;
 use crate::access::quotas::Quotas;
 use crate::access::tokens::Tokens;
-use crate::backup::Backups;
 use crate::connection::counts::ConnectionCounts;
 use crate::connection::registry::Clients;
-use crate::coordinator::CoordinatorState;
 use crate::handlers::AdminApis;
 use crate::lag::snapshot::Lag;
-use crate::loggers::Loggers;
-use crate::mirror::Mirrors;
-use crate::reads::follower_sessions::FollowerSessions;
-use crate::reads::session::FetchSessions;
 use crate::schema_registry::{SchemaRegistry, UnpackedBatches};
 use crate::view_state::View;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dlog_broker_node::metrics::Watched;
 use dlog_view::events::EventLog;
 use dlog_view::history::History;
 use dlog_view::why::Watches;
@@ -11,8 +12,6 @@ use dlog_view::{Readings, Snapshot};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
-
-use crate::metrics::Watched;
 
 /// A snapshot whose last round is older was made before a time without requests.
 pub const MAX_ROUND_AGE: Duration = Duration::from_secs(15);

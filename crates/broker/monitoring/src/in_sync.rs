@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::partitions::PartitionKey;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::Cluster;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::verdicts::{Sign, Stage};
 use dlog_replication::{NodeId, PartitionState};

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::Purpose;
+use dlog_broker_cluster::Purpose;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::ahead::Position;
 use dlog_broker_context::lag::snapshot::{GroupLag, LagSnapshot, PartitionLag};
-use dlog_broker_context::state::BrokerState;
 use dlog_groups::GroupCoordinator;
 use dlog_metadata::MetadataImage;
 use dlog_share::StateCoordinator;

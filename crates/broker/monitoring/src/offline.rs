@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::status::{Status, missing_replicas};
-use dlog_broker_context::cluster::{PeerAnswer, PeerRequest, voting};
-use dlog_broker_context::repair;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::status::{Status, missing_replicas};
+use dlog_broker_cluster::{PeerAnswer, PeerRequest, voting};
+use dlog_broker_context::BrokerState;
+use dlog_broker_hosting::repair;
 
 use crate::warnings;
-pub use dlog_broker_context::cluster::message::{FullDisk, Offline, OfflineReplica};
+pub use dlog_broker_cluster::message::{FullDisk, Offline, OfflineReplica};
 
 /// Timeout for the answers of other nodes.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);

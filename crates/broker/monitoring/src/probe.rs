@@ -10,11 +10,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::Command;
-use dlog_broker_context::cluster::moves::{Election, PartitionName};
-use dlog_broker_context::internal_topics::{PROBE_CLIENT_ID, PROBE_TOPIC};
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::{NewTopic, TopicError};
+use dlog_broker_cluster::Command;
+use dlog_broker_cluster::moves::{Election, PartitionName};
+use dlog_broker_context::BrokerState;
+use dlog_broker_coordinators::internal_topics::{PROBE_CLIENT_ID, PROBE_TOPIC};
+use dlog_broker_coordinators::topics::{NewTopic, TopicError};
 use dlog_client::Connection;
 use dlog_env::Net;
 use dlog_metadata::record::PartitionState;

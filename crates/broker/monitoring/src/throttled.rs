@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
+use dlog_broker_cluster::{PeerAnswer, PeerRequest};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::quotas::throttled::ClientName;
-use dlog_broker_context::cluster::{PeerAnswer, PeerRequest};
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_node::metrics::encode;
 use dlog_sort::ColdSort;
 use dlog_view::throttled::{Throttled, ThrottledClient};
 use prometheus_client::encoding::DescriptorEncoder;

@@ -6,44 +6,22 @@
 
 use std::sync::Arc;
 
-use dlog_broker_context::cluster::message::{PeerAnswer, PeerRequest};
-use dlog_broker_context::cluster::{Cluster, Purpose};
-use dlog_broker_context::repair::peer_check;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_cluster::message::{PeerAnswer, PeerRequest};
+use dlog_broker_cluster::{Cluster, Purpose};
+use dlog_broker_context::BrokerState;
+use dlog_broker_context::operator_messages::{Finding, Verified};
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_hosting::repair::peer_check;
 use dlog_metadata::record::PartitionState;
 use dlog_storage::record::{BATCH_HEADER_BYTES, Batch, crc32c};
 use dlog_storage::{Log, ReadLimit, StorageError};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use serde::{Deserialize, Serialize};
 
-pub use dlog_broker_context::cluster::message::{Read, RecordRange, Sum};
+pub use dlog_broker_cluster::message::{Read, RecordRange, Sum};
 
 /// Size of one read, in bytes.
 const READ_BYTES: usize = 1 << 20;
-
-/// A replica that differs from its leader, or that could not be compared.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// Its node.
-    pub node: i32,
-    /// The replica is damaged or differs, and is copied again. Otherwise it was not compared.
-    pub is_damaged: bool,
-    /// The reason.
-    pub reason: String,
-}
-
-/// The result for one piece.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verified {
-    /// Offset of the next piece; `None` at the end of the committed records.
-    pub next: Option<i64>,
-    /// Bytes that each replica read.
-    pub bytes: usize,
-    /// Replicas that differ, or were not compared.
-    pub findings: Vec<Finding>,
-}
 
 /// Reads a piece of a log.
 fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {

@@ -1,9 +1,9 @@
 //! Warnings about configuration that protects less than it suggests, for `dlog cluster status` and the console.
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::tokens::unverified_audience;
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::partitions::TopicSettings;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_coordinators::internal_topics::is_internal;
+use dlog_broker_node::partitions::TopicSettings;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::{
     ConfigDef, ConfigSource, Served, StaticConfigs, broker, resolve_broker,
@@ -113,7 +113,7 @@ fn ignored_safeguards(
 
 #[cfg(test)]
 mod tests {
-    use dlog_broker_context::tests::{apply, topic_records};
+    use dlog_broker_testing::{apply, topic_records};
     use dlog_metadata::record::PartitionState;
 
     use super::*;

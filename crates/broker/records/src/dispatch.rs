@@ -2,7 +2,7 @@
 //!
 //! The handlers of this crate are called directly. All others return boxed futures, so that they are compiled in their own crates.
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
 use dlog_protocol::{ProtocolError, RawRequest};
 use kafka_protocol::messages::ApiKey;

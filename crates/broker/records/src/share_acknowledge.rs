@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::TopicRef;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::share::{ShareRefusal, TopicPartition, limits};
+use dlog_broker_coordinators::share::{ShareRefusal, TopicPartition, limits};
+use dlog_broker_node::partitions::TopicRef;
 use dlog_protocol::newer::share;
 use dlog_protocol::newer::share_acknowledge::{RejectReason, decode_request};
 use dlog_protocol::{ProtocolError, RawRequest};
@@ -209,7 +209,7 @@ fn begin(
     batches: &[AcknowledgementBatch],
     reasons: &[RejectReason],
     may_renew: bool,
-) -> Result<Option<dlog_broker_context::share::Acknowledging>, ShareRefusal> {
+) -> Result<Option<dlog_broker_coordinators::share::Acknowledging>, ShareRefusal> {
     let (_, partition) = ctx.state.find_partition(TopicRef::Id(of.0), of.1)?;
     if !partition.leads() {
         return Err(ResponseError::NotLeaderOrFollower.into());

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker_context::cluster::{Command, CredentialChange, SecurityChange};
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::mounted_credentials;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::{Command, CredentialChange, SecurityChange};
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::mounted_credentials;
 use dlog_security::scram::{Credential, Iterations, ScramMechanism};
 use dlog_security::{Principal, Secret, UserName};
 use dlog_storage::disk::{self, Disk};

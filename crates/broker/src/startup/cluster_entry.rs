@@ -1,10 +1,10 @@
 //! Enters the cluster at the start, and finds the hosts under which other nodes and clients reach this one.
 
-use dlog_broker_context::cluster::bootstrap::{self, Entrance, Newcomer, OwnHosts};
-use dlog_broker_context::cluster::{Links, bracketed};
-use dlog_broker_context::config::{BrokerConfig, ListenerConfig};
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::identity::{self, Identity};
+use dlog_broker_cluster::bootstrap::{self, Entrance, Newcomer, OwnHosts};
+use dlog_broker_cluster::{Links, bracketed};
+use dlog_broker_node::config::{BrokerConfig, ListenerConfig};
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity::{self, Identity};
 use dlog_controller::Start;
 use dlog_env::Random;
 use dlog_metadata::Endpoint;

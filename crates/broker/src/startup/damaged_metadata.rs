@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::identity::{self, Identity};
+use dlog_broker_cluster::Cluster;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity::{self, Identity};
 use dlog_controller::{ControllerError, StoredMetadata, VoterId};
 use dlog_env::task::run_blocking;
 use dlog_metadata::MetadataError;

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker_context::config::BrokerConfig;
-use dlog_broker_context::disk_space;
-use dlog_broker_context::disk_watch::DiskWatch;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::identity::{self, Identity};
-use dlog_broker_context::metrics::Metrics;
-use dlog_broker_context::partitions::{FlushedPartitions, directories};
+use dlog_broker_node::config::BrokerConfig;
+use dlog_broker_node::disk_space;
+use dlog_broker_node::disk_watch::DiskWatch;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity::{self, Identity};
+use dlog_broker_node::metrics::Metrics;
+use dlog_broker_node::partitions::{FlushedPartitions, directories};
 use dlog_controller::elections::LostData;
 use dlog_controller::{ControllerError, Start, VoterId};
 use dlog_env::Env;

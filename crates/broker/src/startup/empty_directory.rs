@@ -8,9 +8,9 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use dlog_broker_context::cluster::bootstrap::Entrance;
-use dlog_broker_context::config::BrokerConfig;
-use dlog_broker_context::identity::Identity;
+use dlog_broker_cluster::bootstrap::Entrance;
+use dlog_broker_node::config::BrokerConfig;
+use dlog_broker_node::identity::Identity;
 use dlog_storage::disk::Disk;
 
 /// Whether an empty data folder may belong to a disk that is not mounted. Call it before the folder is created.

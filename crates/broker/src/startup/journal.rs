@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_broker_context::disk_space;
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_node::disk_space;
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_controller::elections::LostData;
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::{BrokerValues, BudgetValues};

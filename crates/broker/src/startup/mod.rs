@@ -27,32 +27,29 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use arc_swap::ArcSwap;
+use dlog_broker_cluster::bootstrap::{self, OwnHosts};
+use dlog_broker_cluster::locate::{self, Relocations};
+use dlog_broker_cluster::outdated::{KnownEnds, Outdated, Split, Starting};
+use dlog_broker_cluster::{Cluster, Command, Links, RaftTransport, Registration, voting, watchdog};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::{Denials, Passwords, Quotas, Tokens};
-use dlog_broker_context::cluster::bootstrap::{self, OwnHosts};
-use dlog_broker_context::cluster::locate::{self, Relocations};
-use dlog_broker_context::cluster::outdated::{KnownEnds, Outdated, Split, Starting};
-use dlog_broker_context::cluster::{
-    Cluster, Command, Links, RaftTransport, Registration, voting, watchdog,
-};
-use dlog_broker_context::compaction::Cleaners;
-use dlog_broker_context::config::{BrokerConfig, ListenerConfig, PEER_LISTENER};
 use dlog_broker_context::connection::clients::Clients;
 use dlog_broker_context::connection::counts::ConnectionCounts;
-use dlog_broker_context::coordinator::CoordinatorState;
-use dlog_broker_context::disk_faults::Cause;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::host::HostState;
-use dlog_broker_context::identity::Identity;
 use dlog_broker_context::lag::snapshot::Lag;
-use dlog_broker_context::maintenance::{self, Upkeep};
-use dlog_broker_context::partitions::{FlushedPartitions, TopicToOpen, directories};
-use dlog_broker_context::reads::follower_sessions::FollowerSessions;
-use dlog_broker_context::reads::session::FetchSessions;
-use dlog_broker_context::settings::Settings;
-use dlog_broker_context::state::BrokerState;
 use dlog_broker_context::view_state::View;
-use dlog_broker_context::{reconcile, repair, replication};
+use dlog_broker_coordinators::CoordinatorState;
+use dlog_broker_hosting::compaction::Cleaners;
+use dlog_broker_hosting::maintenance::{self, Upkeep};
+use dlog_broker_hosting::reads::follower_sessions::FollowerSessions;
+use dlog_broker_hosting::reads::session::FetchSessions;
+use dlog_broker_hosting::{HostState, reconcile, repair, replication};
 use dlog_broker_monitoring::{lag, view};
+use dlog_broker_node::config::{BrokerConfig, ListenerConfig, PEER_LISTENER};
+use dlog_broker_node::disk_faults::Cause;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity::Identity;
+use dlog_broker_node::partitions::{FlushedPartitions, TopicToOpen, directories};
+use dlog_broker_node::settings::Settings;
 use dlog_broker_records::net::listener::BoundListener;
 use dlog_controller::elections::LostData;
 use dlog_controller::{Controller, ENTRIES_PER_SNAPSHOT, Start};
@@ -235,7 +232,7 @@ pub(crate) async fn enter(
     port.enter(cluster.clone());
     peers
         .tasks
-        .spawn(boxed(locate::run(cluster.clone(), peers.stop.clone())));
+        .spawn(locate::run(cluster.clone(), peers.stop.clone()));
     let registered = endpoints.iter().cloned().chain(peer).collect();
     if has_peers {
         history = history.begin_run(&folder).await?;
@@ -399,7 +396,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     );
     let coordinators = CoordinatorState::new(host);
     let state = Arc::new(BrokerState {
-        mirrors: dlog_broker_context::mirror::Mirrors::new(coordinators.clone()),
+        mirrors: dlog_broker_mirror::Mirrors::new(coordinators.clone()),
         coordinators,
         follower_sessions: FollowerSessions::default(),
         fetch_sessions: FetchSessions::new(
@@ -457,7 +454,7 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     }
     state
         .runtime
-        .spawn(boxed(repair::run(state.host.clone(), receivers.damaged)));
+        .spawn(repair::run(state.host.clone(), receivers.damaged));
     let scrubbing = repair::scrubber::run(state.host.clone());
     state.runtime.spawn(boxed(
         state.stopping.clone().run_until_cancelled_owned(scrubbing),
@@ -492,10 +489,7 @@ impl Entered {
     ) -> Result<()> {
         let (port, disk) = (self.port.clone(), self.folder.disk_watch.clone());
         let room = Box::new(move || port.state()?.guard.room());
-        tasks.spawn(boxed(watchdog::judge::run(
-            self.cluster.clone(),
-            stop.clone(),
-        )));
+        tasks.spawn(watchdog::judge::run(self.cluster.clone(), stop.clone()));
         watchdog::start(self.cluster.clone(), disk, room, tasks, stop.clone())
             .map_err(io("start the watchdog of", &self.folder.config.data_dir))
     }
@@ -656,10 +650,8 @@ pub(crate) fn check_settings(settings: &StaticConfigs) -> Result<()> {
             return wrong(def.name, error.reason);
         }
     }
-    dlog_broker_context::remote::location(&BrokerValues::given(settings).remote)?;
-    if let Err(error) =
-        dlog_broker_context::mirror::allowlist(&BrokerValues::given(settings).mirror, &[])
-    {
+    dlog_broker_uploads::location(&BrokerValues::given(settings).remote)?;
+    if let Err(error) = dlog_broker_mirror::allowlist(&BrokerValues::given(settings).mirror, &[]) {
         return wrong("dlog.mirror.allowed.addresses", error.to_string());
     }
     let topics = BrokerValues::given(settings).topics;

@@ -1,7 +1,7 @@
 //! The commands with which a starting node registers and reports that it serves.
 
-use dlog_broker_context::cluster::{Answer, Cluster, Command, Registration};
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_cluster::{Answer, Cluster, Command, Registration};
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_controller::elections::LostData;
 use dlog_metadata::record::ENCODING_VERSION;
 use dlog_metadata::{Endpoint, MetadataImage};

@@ -17,15 +17,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker_context::cluster::bootstrap::{self, OwnHosts};
-use dlog_broker_context::cluster::outdated::{
-    KnownEnds, Newest, SaveNewer, Split, Starting, Verdict,
-};
-use dlog_broker_context::cluster::{Joining, Links, bracketed};
-use dlog_broker_context::config::ListenerConfig;
-use dlog_broker_context::error::{BrokerError, Result};
-use dlog_broker_context::identity::{self, Identity};
-use dlog_broker_context::run_history::Runs;
+use dlog_broker_cluster::bootstrap::{self, OwnHosts};
+use dlog_broker_cluster::outdated::{KnownEnds, Newest, SaveNewer, Split, Starting, Verdict};
+use dlog_broker_cluster::{Joining, Links, bracketed};
+use dlog_broker_node::config::ListenerConfig;
+use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::identity::{self, Identity};
+use dlog_broker_node::run_history::Runs;
 use dlog_controller::{FOLDER, Start, StoredMetadata};
 use dlog_metadata::Endpoint;
 use dlog_metadata::record::ENCODING_VERSION;

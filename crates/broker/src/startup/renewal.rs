@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::{Cluster, Command, PeerAnswer};
-use dlog_broker_context::error::Result;
+use dlog_broker_cluster::{Cluster, Command, PeerAnswer};
+use dlog_broker_node::error::Result;
 use dlog_controller::MetadataState;
 use dlog_env::Env;
 use dlog_storage::LogEnv;

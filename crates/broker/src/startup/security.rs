@@ -1,7 +1,7 @@
 //! Checks whether the settings of security fit each other, before the server opens a port.
 
-use dlog_broker_context::config::{BrokerConfig, MIGRATE, Protocol, protocol};
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_node::config::{BrokerConfig, MIGRATE, Protocol, protocol};
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_metadata::{MetadataImage, MetadataRecord};
@@ -122,7 +122,7 @@ pub(super) fn first_image(config: &BrokerConfig) -> Result<MetadataImage> {
 
 #[cfg(test)]
 mod tests {
-    use dlog_broker_context::config::{ListenerConfig, PEER_LISTENER};
+    use dlog_broker_node::config::{ListenerConfig, PEER_LISTENER};
 
     use super::*;
 

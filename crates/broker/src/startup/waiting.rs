@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::bootstrap::WAY_OUT;
-use dlog_broker_context::cluster::locate::Absent;
-use dlog_broker_context::cluster::outdated::warn_of_old_controller;
-use dlog_broker_context::cluster::{Cluster, Command};
+use dlog_broker_cluster::bootstrap::WAY_OUT;
+use dlog_broker_cluster::locate::Absent;
+use dlog_broker_cluster::outdated::warn_of_old_controller;
+use dlog_broker_cluster::{Cluster, Command};
 use dlog_controller::VoterId;
 
 /// Time until the first log line. An election takes less.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_broker::backup::{MendRequest, StoreResult, StoreTask};
-use dlog_broker_context::cluster::message::uploads::{Mend, Mended, TieredFigures};
+use dlog_broker_cluster::message::uploads::{Mend, Mended, TieredFigures};
 use dlog_remote::{Manifest, object};
 use dlog_storage::record::Batch;
 use dlog_storage::{AppendMode, EndMarker, Log};

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker_admin_apis::operator::messages::{AclCheck, FurtherQuestion, Question, Reply};
+use dlog_broker_context::operator_messages::{AclCheck, FurtherQuestion, Question, Reply};
 use dlog_client::{Client, ListedAcl};
 use dlog_security::acl::{Acl, AclPrincipal, CLUSTER_NAME, Operation, ResourceType};
 use dlog_security::profile::GROUP_PREFIX;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use dlog_backup::{Archive, BackupList, verify};
-use dlog_broker_context::backup::{StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{StoreResult, StoreTask};
 use dlog_objects::{Location, Stores};
 use dlog_remote::{Backup, BackupKind, names};
 use serde_json::{Value, json};

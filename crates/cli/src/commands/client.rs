@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
 use dlog_broker_context::connection::clients::{Connected, ConnectedClient};
+use dlog_broker_context::operator_messages::{Question, Reply};
 
 use super::cluster::ask;
 use super::connection::{self, EXIT_CODES, RemoteArgs};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use dlog_broker::BrokerConfig;
-use dlog_broker_context::disk_space::policy::{self, Level as Fullness, Limits};
+use dlog_broker_node::disk_space::policy::{self, Level as Fullness, Limits};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
 use dlog_storage::FlushPolicy;

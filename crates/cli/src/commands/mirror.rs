@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
-use dlog_broker_context::cluster::mirror_commands::PlanChange;
-use dlog_broker_context::mirror::{
+use dlog_broker_cluster::mirror_commands::PlanChange;
+use dlog_broker_context::operator_messages::{Question, Reply};
+use dlog_broker_mirror::{
     Cutover, MirrorQuestion, MirrorReply, MirrorTask, SourceFile, SourceWithTokens,
 };
 use dlog_client::Client;

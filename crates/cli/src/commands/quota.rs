@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
-use dlog_broker_admin_apis::operator::messages::{FurtherQuestion, FurtherReply};
+use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply};
 use dlog_client::{Client, QuotaTarget, QuotaValues};
 use dlog_security::quota::{QuotaEntity, QuotaError, QuotaName, REQUEST_PERCENTAGE};
 use dlog_view::quota_warnings::quota_warnings;

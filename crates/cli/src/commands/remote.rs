@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use dlog_backup::verify::{self, Depth, Verified};
 use dlog_backup::{Archive, clusters};
-use dlog_broker_context::backup::{StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{StoreResult, StoreTask};
 use dlog_objects::{Checked, Severity};
 use dlog_remote::TailEnd;
 use serde_json::json;

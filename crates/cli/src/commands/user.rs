@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker_admin_apis::operator::messages::Question;
+use dlog_broker_context::operator_messages::Question;
 use dlog_client::{Client, ClientError};
 use dlog_env::Random;
 use dlog_security::UserName;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use dlog_broker_admin_apis::operator::messages::{FurtherQuestion, FurtherReply};
+use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply};
 use dlog_client::Client;
 use dlog_security::acl::{Operation, ResourceType};
 use dlog_security::profile::GROUP_PREFIX;

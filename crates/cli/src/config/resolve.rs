@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use dlog_broker::config::TLS_SCHEME;
 use dlog_broker::{BrokerConfig, ListenerConfig};
-use dlog_broker_context::config::PEER_LISTENER;
+use dlog_broker_node::config::PEER_LISTENER;
 use dlog_console::{Access, Reach};
 use dlog_metadata::configs::broker::{self, BrokerValues, ServerValues};
 use dlog_metadata::configs::{Check, ConfigDef, Served, StaticConfigs, split_list, topic};

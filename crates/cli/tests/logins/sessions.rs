@@ -137,17 +137,14 @@ async fn only_an_administrator_ends_sessions_and_no_client_changes_their_keys() 
 
     let billing = kafka(node.server.field("kafka"), BILLING).await;
     let answer = billing.call_own(
-        dlog_broker_admin_apis::operator::messages::KEY,
+        dlog_broker_context::operator_messages::KEY,
         r#""end_sessions""#.into(),
     );
     let answer: Value = serde_json::from_slice(&answer.await.unwrap()).unwrap();
     assert_eq!(answer["refused"]["code"], 31, "{answer}");
     // A demotion is stored like a key, and needs the same right.
     let demote = r#"{"demote":{"node":1,"is_demoted":true}}"#;
-    let answer = billing.call_own(
-        dlog_broker_admin_apis::operator::messages::KEY,
-        demote.into(),
-    );
+    let answer = billing.call_own(dlog_broker_context::operator_messages::KEY, demote.into());
     let answer: Value = serde_json::from_slice(&answer.await.unwrap()).unwrap();
     assert_eq!(answer["refused"]["code"], 31, "{answer}");
 

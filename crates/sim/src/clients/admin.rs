@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_backup::topic::Source;
-use dlog_broker_context::backup::{RestoreRequest, StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{RestoreRequest, StoreResult, StoreTask};
 use dlog_client::{Client, ClientError, ConfigResource, Position, TopicInfo};
 use uuid::Uuid;
 

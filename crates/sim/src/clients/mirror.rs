@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
-use dlog_broker_context::mirror::{Cutover, MirrorQuestion, MirrorReply};
+use dlog_broker_context::operator_messages::{Question, Reply};
+use dlog_broker_mirror::{Cutover, MirrorQuestion, MirrorReply};
 use dlog_client::{ClientError, Position};
 use dlog_metadata::mirror::{MirrorPlan, MirrorState, Source};
 use kafka_protocol::ResponseError;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_admin_apis::operator::messages::{KEY, Question, Reply};
+use dlog_broker_context::operator_messages::{KEY, Question, Reply};
 use dlog_client::{Client, ClientError};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;

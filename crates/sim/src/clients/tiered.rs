@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
-use dlog_broker_context::backup::{StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{StoreResult, StoreTask};
+use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_client::{
     Client, ClientError, ConfigResource, Consumer, Outgoing, Position, Producer, ProducerConfig,
 };

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_broker::BrokerConfig;
 use dlog_broker::recover::RecoveryFolder;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_env::Env;
 use dlog_remote::{Backup, PartitionId};
 use parking_lot::Mutex;

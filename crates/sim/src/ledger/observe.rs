@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use dlog_backup::recovered_metadata::{is_internal, is_recovered};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::PartitionId;
 use dlog_storage::Log;

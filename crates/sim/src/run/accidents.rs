@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
-use dlog_broker_context::backup::{MendRequest, StoreResult, StoreTask};
-use dlog_broker_context::cluster::message::uploads::{Mend, Mended};
+use dlog_broker_backup_tasks::{MendRequest, StoreResult, StoreTask};
+use dlog_broker_cluster::message::uploads::{Mend, Mended};
 use dlog_objects::SimFaults;
 use dlog_remote::{Manifest, PartitionId};
 

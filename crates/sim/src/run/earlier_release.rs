@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use dlog_broker_context::cluster::{Command, Registration};
+use dlog_broker_cluster::{Command, Registration};
 use dlog_client::ConfigResource;
 use dlog_controller::elections::LostData;
 use dlog_metadata::MetadataImage;

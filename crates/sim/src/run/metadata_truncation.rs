@@ -1,7 +1,7 @@
 //! A voter loses power just after it has truncated uncommitted metadata. It must not mistake the shorter log for damage.
 
 use anyhow::Result;
-use dlog_broker_context::cluster::Command;
+use dlog_broker_cluster::Command;
 
 use super::World;
 use super::faulty_disk::LATE_START_MS;

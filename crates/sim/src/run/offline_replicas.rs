@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use dlog_broker_context::partitions::PartitionKey;
+use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 
 use super::World;

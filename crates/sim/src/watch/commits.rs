@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_storage::FlushPolicy;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 

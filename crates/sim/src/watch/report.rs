@@ -1,6 +1,6 @@
 //! Describes the cluster as each server sees it, for the message of a failure.
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_metadata::verdicts;
 
 use crate::machine::Machine;

@@ -5,9 +5,9 @@
 //!
 //! The author's permissions are evaluated with the address and the groups that the author had at the time of the change.
 
-use dlog_broker_context::cluster::plan::{Author, check_queue_readers};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_cluster::plan::{Author, check_queue_readers};
+use dlog_broker_context::Context;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::ConfigResource;
 use dlog_metadata::configs::ConfigError;
 use dlog_metadata::configs::group::queue::{

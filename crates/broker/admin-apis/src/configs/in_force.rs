@@ -2,9 +2,9 @@
 //!
 //! *A computed value has the source `DEFAULT_CONFIG`. So tools that copy settings, such as MirrorMaker 2, leave it out.*
 
-use dlog_broker_context::partitions::TopicSettings;
-use dlog_broker_context::settings::flush_policy;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::partitions::TopicSettings;
+use dlog_broker_node::settings::flush_policy;
 use dlog_metadata::configs::broker::BROKER_CONFIGS;
 use dlog_metadata::configs::topic::{TOPIC_CONFIGS, TopicValues};
 use dlog_metadata::configs::{

@@ -2,13 +2,12 @@
 
 use std::net::Ipv4Addr;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_context::Context;
+use dlog_broker_context::operator_messages::{AclCheck, Reply};
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::{Caller, GroupName, Principal, Profile};
 use kafka_protocol::ResponseError;
-
-use crate::operator::messages::{AclCheck, Reply};
 
 /// Checks that the caller may change the access mode. *The right is needed in each mode, also in `off`.*
 pub(super) fn check_may_set_mode(ctx: &Context) -> Result<(), TopicError> {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::context::Context;
+use dlog_broker_cluster::Cluster;
+use dlog_broker_context::Context;
+use dlog_broker_context::operator_messages::{KEY, Question};
 use dlog_security::acl::{Operation, Resource};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-
-use crate::operator::messages::{KEY, Question};
 
 /// Time limit of other nodes for the question of an operator.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);

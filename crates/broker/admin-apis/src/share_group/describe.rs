@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use dlog_broker_client_apis::authorized::{self, NOT_ASKED};
 use dlog_broker_client_apis::described_group::{self, Refusal, check_named_topics};
 use dlog_broker_client_apis::message_parts::{named_once, text};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_groups::{GroupCoordinator, ShareDescription, ShareMemberDescription};
 use dlog_security::acl::Resource;
 use kafka_protocol::messages::share_group_describe_response::{

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_broker_client_apis::permission::check_group;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::shard_of;
 use dlog_broker_context::lag::ahead::Position;
 use dlog_broker_context::reply::Outcome;
-use dlog_broker_context::share::persister;
+use dlog_broker_coordinators::groups::shard_of;
+use dlog_broker_coordinators::share::persister;
 use dlog_groups::GroupError;
 use dlog_metadata::TopicImage;
 use dlog_protocol::newer::share::{

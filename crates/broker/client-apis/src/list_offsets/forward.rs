@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::pin::pin;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::waiting::leads;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::waiting::leads;
+use dlog_broker_context::{BrokerState, Context};
 use dlog_client::ClientError;
 use dlog_metadata::MetadataImage;
 use dlog_replication::{NodeId, ReplicaRole};

@@ -1,7 +1,7 @@
 //! StreamsGroupDescribe (key 89): streams groups with their topology, members and tasks.
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
 use dlog_groups::GroupCoordinator;
 use dlog_protocol::newer::streams::{DescribeRequest, DescribeResponse, DescribedGroup};
 use dlog_security::acl::Resource;

@@ -1,10 +1,10 @@
 //! StreamsGroupHeartbeat (key 88): the threads of a Kafka Streams application get their tasks from the server.
 
+use dlog_broker_cluster::plan::{check_name, check_readers};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::plan::{check_name, check_readers};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::groups::{shard_of, streams_settings};
-use dlog_broker_context::internal_topics::is_internal;
+use dlog_broker_coordinators::groups::{shard_of, streams_settings};
+use dlog_broker_coordinators::internal_topics::is_internal;
 use dlog_groups::{GroupError, Refused, Reply, StreamsHeartbeat};
 use dlog_metadata::record::STREAMS_VERSION;
 use dlog_protocol::newer::streams::{HeartbeatRequest, HeartbeatResponse, Topology};

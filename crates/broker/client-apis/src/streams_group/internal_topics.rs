@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dlog_broker_context::Context;
 use dlog_broker_context::access::{Mutations, Rights};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::topics::NewTopic;
+use dlog_broker_coordinators::topics::NewTopic;
 use dlog_groups::{ConsumerLimits, StreamsHeartbeatAnswer};
 use dlog_protocol::newer::streams::{InternalTopic, status};
 use dlog_security::acl::Operation;

@@ -4,7 +4,7 @@ mod describe;
 mod heartbeat;
 mod internal_topics;
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
 use dlog_protocol::ProtocolError;
 use dlog_protocol::newer::ExtraRequest;

@@ -11,8 +11,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use dlog_broker_cluster::audit::{self, Effect, Subject, listed};
+
 use super::commit_lines::commit_text;
-use crate::cluster::audit::{self, Effect, Subject, listed};
 use crate::context::Context;
 
 impl Context {

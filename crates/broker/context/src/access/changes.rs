@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use dlog_broker_cluster::{Command, SecurityChange};
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_metadata::MetadataImage;
 use dlog_security::acl::{Operation, Resource, ResourceType};
 use dlog_security::{AllowRule, Caller, Decision, Principal, UserName};
 use kafka_protocol::ResponseError;
 
 use super::rights::Rights;
-use crate::cluster::{Command, SecurityChange};
 use crate::context::Context;
-use crate::topics::TopicError;
 
 impl Context {
     /// Begins a change of users or ACLs. Returns the metadata with all earlier changes.

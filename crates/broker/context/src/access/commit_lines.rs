@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
+use dlog_broker_cluster::audit::shortened;
 use dlog_security::Caller;
 use parking_lot::Mutex;
-
-use crate::cluster::audit::shortened;
 
 /// Number of commits of one client and group that are logged in quick succession.
 const BURST: i64 = 10;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use dlog_broker_cluster::audit;
 use dlog_security::acl::{Acl, Operation, Resource};
 use dlog_security::{Caller, Profile};
 use parking_lot::Mutex;
 
-use crate::cluster::audit;
-pub use crate::cluster::message::{Denial, DeniedRequests, Times};
+pub use dlog_broker_cluster::message::{Denial, DeniedRequests, Times};
 
 /// Maximum number of kinds of denial that are kept. The one that is longest ago makes room for a new one, unless it happened
 /// within the last minute. So a client that invents names cannot flood the log.

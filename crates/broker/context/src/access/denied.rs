@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::message::{Denial, DeniedRequests, Times};
+use dlog_broker_cluster::{PeerAnswer, PeerRequest};
 use dlog_security::acl::{Acl, Acls, Operation, Resource, ResourceType};
 use dlog_security::{
     AccessSettings, AllowRule, Caller, Decision, Profile, decide, decide_any_topic,
 };
 
-use crate::cluster::message::{Denial, DeniedRequests, Times};
-use crate::cluster::{PeerAnswer, PeerRequest};
 use crate::state::BrokerState;
 
 /// Timeout for the answers of other nodes.

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_coordinators::topics::{NewTopic, TopicError};
 use dlog_metadata::TopicImage;
 use dlog_security::bucket::MAX_PAUSE;
 use kafka_protocol::ResponseError;
 
 use super::quotas::Kind;
 use crate::context::Context;
-use crate::topics::{NewTopic, TopicError};
 
 /// Longest pause of a client whose changes cannot be refused. Only the pause keeps it from increasing the debt of its team.
 const MAX_UNREFUSED_PAUSE: Duration = Duration::from_secs(600);

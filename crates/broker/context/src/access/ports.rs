@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_node::config::Protocol;
+use dlog_broker_node::settings::CurrentSettings;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::record::SECURITY_VERSION;
 use dlog_security::acl::{Operation, Resource};
@@ -17,9 +19,7 @@ use dlog_security::session::Session;
 use dlog_security::{AccessMode, Caller, Identity, Login, Principal, Proof, Rights, Secret};
 
 use super::tokens::check_groups;
-use crate::config::Protocol;
 use crate::connection::log_limit::LogLimit;
-use crate::settings::CurrentSettings;
 use crate::state::BrokerState;
 use sessions::NodeSessions;
 

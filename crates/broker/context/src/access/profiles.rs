@@ -5,12 +5,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dlog_broker_cluster::{Cluster, PeerAnswer, PeerRequest, Purpose};
 use dlog_security::Profile;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-
-use crate::cluster::{Cluster, PeerAnswer, PeerRequest, Purpose};
 
 /// Most memory of all profiles. It suffices for over 1,000 people with 200 groups each.
 const MAX_BYTES: usize = 16 << 20;

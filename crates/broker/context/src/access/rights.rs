@@ -11,9 +11,9 @@ use dlog_security::{AccessMode, AllowRule, Caller, Decision, Principal};
 use kafka_protocol::ResponseError;
 
 use crate::context::Context;
-use crate::partitions::TopicRef;
-use crate::settings::CurrentSettings;
-use crate::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_node::partitions::TopicRef;
+use dlog_broker_node::settings::CurrentSettings;
 
 /// The rights of the caller of one request. All answers are based on the same ACLs.
 pub struct Rights<'a> {

@@ -10,8 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_hosting::HostState;
+use dlog_broker_node::NodeState;
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_env::https::Download;
-use dlog_env::task::boxed;
+use dlog_env::task::{BoxFuture, boxed};
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::{SecurityValues, TokenValues};
 use dlog_security::acl::Acls;
@@ -25,10 +28,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-use crate::error::{BrokerError, Result};
-use crate::host::HostState;
-use crate::node::NodeState;
 
 /// Largest key set, in bytes.
 const MAX_BYTES: u64 = 1 << 20;
@@ -323,33 +322,35 @@ impl Tokens {
 }
 
 /// Reads the keys regularly, and after each reload of the settings.
-pub async fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) {
-    let watching = async {
-        loop {
-            let settings = state.settings().clone();
-            let is_reloaded = tokens.until_due(&settings.security).await;
-            let settings = state.settings().clone();
-            if is_reloaded {
-                let gaps = [
-                    shared_names(&settings.security, &state.image().security().users),
-                    unverified_audience(&settings.security, &settings.tokens),
-                ];
-                for gap in gaps.into_iter().flatten() {
-                    tracing::warn!(event = "security_incomplete", "{gap}");
+pub fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let watching = async {
+            loop {
+                let settings = state.settings().clone();
+                let is_reloaded = tokens.until_due(&settings.security).await;
+                let settings = state.settings().clone();
+                if is_reloaded {
+                    let gaps = [
+                        shared_names(&settings.security, &state.image().security().users),
+                        unverified_audience(&settings.security, &settings.tokens),
+                    ];
+                    for gap in gaps.into_iter().flatten() {
+                        tracing::warn!(event = "security_incomplete", "{gap}");
+                    }
+                }
+                match source(&settings.security) {
+                    Some(KeySource::Https(_)) => tokens.download(&state).await,
+                    Some(KeySource::File(_)) if !is_reloaded => {
+                        let (tokens, node) = (tokens.clone(), state.node.clone());
+                        // Only a runtime that shuts down drops blocking work.
+                        let _ = state.run_blocking(move || tokens.read(&node)).await;
+                    }
+                    Some(KeySource::File(_)) | None => {}
                 }
             }
-            match source(&settings.security) {
-                Some(KeySource::Https(_)) => tokens.download(&state).await,
-                Some(KeySource::File(_)) if !is_reloaded => {
-                    let (tokens, node) = (tokens.clone(), state.node.clone());
-                    // Only a runtime that shuts down drops blocking work.
-                    let _ = state.run_blocking(move || tokens.read(&node)).await;
-                }
-                Some(KeySource::File(_)) | None => {}
-            }
-        }
-    };
-    state.stopping.run_until_cancelled(watching).await;
+        };
+        state.stopping.run_until_cancelled(watching).await;
+    })
 }
 
 /// A warning if a token can name a user that has a password or a certificate.

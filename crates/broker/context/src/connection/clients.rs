@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::{PeerAnswer, PeerRequest};
 use dlog_security::Principal;
 use tokio::time::Instant;
 
 pub use super::registry::Clients;
 pub use super::usage::{Meter, TransferredBytes, UsedTopics};
-pub use crate::cluster::message::{Connected, ConnectedClient};
-use crate::cluster::{PeerAnswer, PeerRequest};
 use crate::state::BrokerState;
+pub use dlog_broker_cluster::message::{Connected, ConnectedClient};
 
 /// How long the throughput of connections is measured.
 const MEASURE_TIME: Duration = Duration::from_secs(1);

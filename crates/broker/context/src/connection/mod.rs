@@ -21,14 +21,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
+use dlog_broker_cluster::client_fencing::{ClientGate, GateState};
+use dlog_broker_node::config::Protocol;
 use dlog_metadata::Endpoint;
 use dlog_security::{Caller, Login, Principal};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::client_fencing::{ClientGate, GateState};
-use crate::config::Protocol;
 pub use fetches::FetchNotes;
 use usage::{Meter, UsedTopics};
 

@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_broker_node::config::{PEER_LISTENER, Protocol};
 use dlog_security::Proof;
 use parking_lot::Mutex;
 
 use super::ConnectionInfo;
 use super::usage::TransferredBytes;
-use crate::config::{PEER_LISTENER, Protocol};
 
 /// All open connections.
 #[derive(Debug, Default)]

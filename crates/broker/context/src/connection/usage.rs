@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dlog_broker_node::partitions::HostedTopic;
 use parking_lot::Mutex;
 
 use super::request_time::RequestTime;
 use crate::access::quotas::OwnDebts;
-use crate::partitions::HostedTopic;
 
 /// Maximum number of topics that are remembered for a connection.
 const MAX_TOPICS: usize = 1_000;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose};
+use dlog_broker_node::tiering;
+use dlog_broker_uploads::NextRecord;
 use futures_util::future::join_all;
 
-pub use crate::cluster::message::{Ahead, Position};
-use crate::cluster::{PeerAnswer, PeerRequest, Purpose};
-use crate::remote::NextRecord;
 use crate::state::BrokerState;
-use crate::tiering;
+pub use dlog_broker_cluster::message::{Ahead, Position};
 
 /// Maximum number of positions in one request.
 const MAX_POSITIONS: usize = 5_000;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use dlog_broker_context::cluster::status::{is_led, is_of_clients};
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::status::{is_led, is_of_clients};
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::metrics::encode;
 use dlog_metadata::{BrokerLife, MetadataImage};
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};

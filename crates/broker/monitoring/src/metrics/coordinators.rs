@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use dlog_broker_context::coordinator::{Coordinators as All, Kind};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::snapshot::{GroupLag, LagSnapshot, PartitionLag};
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_coordinators::coordinator::{Coordinators as All, Kind};
+use dlog_broker_node::metrics::encode;
 use dlog_groups::{GroupCoordinator, GroupState};
 use dlog_sort::ColdSort;
 use dlog_transactions::TransactionCoordinator;

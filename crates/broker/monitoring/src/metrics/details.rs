@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::metrics::encode;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 

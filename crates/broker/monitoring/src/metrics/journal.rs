@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dlog_broker_context::metrics::encode;
+use dlog_broker_node::metrics::encode;
 use dlog_storage::JournalFigures;
 use prometheus_client::encoding::DescriptorEncoder;
 

@@ -12,7 +12,7 @@ pub mod vitals;
 
 use std::sync::Arc;
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 
 /// Adds the metrics that are read from the state of the server.
 pub fn register(state: &Arc<BrokerState>) {

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use dlog_broker_context::disk_space::{Figures, Level, used_ratio};
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::partitions::{HostedTopic, Partition};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::disk_space::{Figures, Level, used_ratio};
+use dlog_broker_node::metrics::encode;
+use dlog_broker_node::partitions::{HostedTopic, Partition};
 use dlog_replication::ReportedIsr;
 use dlog_sort::ColdSort;
 use dlog_storage::{FlushPolicy, Log};
@@ -205,7 +205,7 @@ impl Collector for NodeCollector {
         encode_partitions(encoder, &state)?;
         partitions::encode_first(encoder, &state)?;
         state.metrics.topics.encode(encoder)?;
-        dlog_broker_context::compaction::encode_metrics(&state.compaction, encoder)?;
+        dlog_broker_hosting::compaction::encode_metrics(&state.compaction, encoder)?;
         encode_clients(encoder, &state)?;
         crate::throttled::encode(encoder, &state)?;
         self.coordinators.encode(encoder, &state)?;

@@ -6,9 +6,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use dlog_broker_context::metrics::encode::{self, PartitionLabel};
-use dlog_broker_context::partitions::Partition;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::metrics::encode::{self, PartitionLabel};
+use dlog_broker_node::partitions::Partition;
 use dlog_metadata::MetadataImage;
 use dlog_replication::ReportedIsr;
 use dlog_sort::ColdSort;
@@ -152,7 +152,7 @@ fn encode_each(
     });
     let help = "In-sync replicas, excluding eligible leaders";
     encode::gauges(encoder, "partition_in_sync_replicas", help, in_sync)?;
-    dlog_broker_context::compaction::encode_dirty_ratios(state, partitions, encoder)
+    dlog_broker_hosting::compaction::encode_dirty_ratios(state, partitions, encoder)
 }
 
 /// The reported ISR of a partition; `None` unless this node leads it.

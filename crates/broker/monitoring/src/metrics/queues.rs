@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dlog_broker_context::metrics::encode;
-use dlog_broker_context::share::status::GroupSums;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_coordinators::share::status::GroupSums;
+use dlog_broker_node::metrics::encode;
 use dlog_share::Events;
 use dlog_sort::ColdSort;
 use prometheus_client::encoding::DescriptorEncoder;

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use dlog_broker_context::metrics::encode::{counter, counters, gauge};
-use dlog_broker_context::remote::encode_tiered;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
+use dlog_broker_node::metrics::encode::{counter, counters, gauge};
+use dlog_broker_uploads::encode_tiered;
 use dlog_objects::Operation;
 use prometheus_client::encoding::DescriptorEncoder;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::metrics::encode::{counter, gauge, gauges};
+use dlog_broker_cluster::Cluster;
+use dlog_broker_node::metrics::encode::{counter, gauge, gauges};
 use dlog_metadata::verdicts::{self, Sign, Stage, Verdict};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode_registry;

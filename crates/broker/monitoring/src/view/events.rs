@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_controller::{Content, Transition};
 use dlog_metadata::BrokerLife;
 use dlog_view::events::{self, Event, Kind, NodeEvents};

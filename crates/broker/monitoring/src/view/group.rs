@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_groups::{AssignedMember, GroupProgress, GroupState, GroupType};
 use dlog_metadata::MetadataImage;
 use dlog_share::StateCoordinator;

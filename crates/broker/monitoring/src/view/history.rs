@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::internal_topics::is_internal;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::snapshot::LagSnapshot;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_coordinators::internal_topics::is_internal;
 use dlog_view::Readings;
 use dlog_view::history::{Merged, Recording, STEP_MS, Span, Subject, merge};
 use dlog_view::questions::{ViewAnswer, ViewRequest};

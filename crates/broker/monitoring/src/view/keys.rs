@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_storage::record::Batch;
 use dlog_storage::{Log, ReadLimit};
 use dlog_view::why::{KeySample, NamedKey};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::disk_space::Level;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::snapshot::LagSnapshot;
-use dlog_broker_context::partitions::HostedTopic;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_node::disk_space::Level;
+use dlog_broker_node::partitions::HostedTopic;
 use dlog_groups::GroupCoordinator;
 use dlog_view::figures::{Disk, Figures, GroupFigures, GroupLag, Lag, TopicFigures};
 use kafka_protocol::messages::ApiKey;

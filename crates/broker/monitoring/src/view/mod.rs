@@ -22,10 +22,10 @@ mod why;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::{PeerAnswer, PeerRequest, Purpose, status};
-use dlog_broker_context::internal_topics::is_internal;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose, status};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::view_state::{Answers, MAX_ROUND_AGE, Published};
+use dlog_broker_coordinators::internal_topics::is_internal;
 use dlog_env::task::boxed;
 use dlog_view::figures::Figures;
 use dlog_view::{Contact, Facts, Snapshot};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::{PeerAnswer, PeerRequest, Purpose};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose};
+use dlog_broker_context::BrokerState;
 use dlog_env::task::BoxFuture;
 use dlog_view::questions::{ViewAnswer, ViewRequest};
 use futures_util::future::join_all;

@@ -6,10 +6,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::Rights;
 use dlog_broker_context::lag::ahead::ask_leaders;
-use dlog_broker_context::share::warnings::{self, Warning};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_coordinators::share::warnings::{self, Warning};
 use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
 use dlog_security::acl::{Operation, Resource};
 use dlog_share::Unfinished;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::BrokerState;
 use dlog_metadata::TopicImage;
 use dlog_storage::UnpackedTimes;
 use dlog_view::questions::{MAX_LOOKUPS, ViewAnswer, ViewRequest};

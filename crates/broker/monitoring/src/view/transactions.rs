@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::snapshot::LagSnapshot;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::transactions::STATE_TOPIC;
+use dlog_broker_coordinators::transactions::STATE_TOPIC;
 use dlog_transactions::{ListFilter, TransactionCoordinator, TransactionState};
 use dlog_view::questions::{ViewAnswer, ViewRequest};
 use dlog_view::transactions::{Coordinated, NodeTransactions, OpenPart, Transactions};

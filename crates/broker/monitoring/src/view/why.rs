@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::groups::OFFSETS_TOPIC;
 use dlog_broker_context::lag::ahead::ask_leaders;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::groups::OFFSETS_TOPIC;
+use dlog_broker_coordinators::topics::TopicError;
 use dlog_groups::partition_for_group;
 use dlog_security::acl::{Operation, Resource};
 use dlog_view::answers::{Ahead, Position};

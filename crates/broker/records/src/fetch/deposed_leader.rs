@@ -3,9 +3,9 @@
 //! A consumer may have its position from the successor. That position looks out of range or truncated here, and the consumer would
 //! reset it. *Such an answer is sent only after the controller has confirmed the leader epoch.*
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::reads::current_leader::current_leader;
-use dlog_broker_context::reads::read::FetchedPartition;
+use dlog_broker_cluster::Cluster;
+use dlog_broker_hosting::reads::current_leader::current_leader;
+use dlog_broker_hosting::reads::read::FetchedPartition;
 use kafka_protocol::ResponseError;
 
 /// Replaces each doubted answer by a retriable error, unless its leader epoch is still the current one.

@@ -4,10 +4,10 @@
 //! The generated encoder copies records into one buffer; this one copies only small ranges of write buffers. Versions 4 to 18.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use dlog_broker_context::reads::read::FetchedPartition;
-use dlog_broker_context::reads::wanted::TopicKey;
-use dlog_broker_context::replication::{Compacted, LOCAL_START_TAG};
 use dlog_broker_context::reply::{Reply, ReplyPart};
+use dlog_broker_hosting::reads::read::FetchedPartition;
+use dlog_broker_hosting::reads::wanted::TopicKey;
+use dlog_broker_hosting::replication::{Compacted, LOCAL_START_TAG};
 use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 use dlog_storage::disk::DiskFile;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::metrics::Waits;
-use dlog_broker_context::reads::follower_sessions::Session;
-use dlog_broker_context::reads::nearest;
-use dlog_broker_context::reads::read::FetchedPartition;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply};
+use dlog_broker_hosting::reads::follower_sessions::Session;
+use dlog_broker_hosting::reads::nearest;
+use dlog_broker_hosting::reads::read::FetchedPartition;
+use dlog_broker_node::metrics::Waits;
 use dlog_protocol::{ProtocolError, RawRequest};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dlog_broker_context::cluster::client_fencing::{ClientGate, GateEntry};
-use dlog_broker_context::config::Protocol;
+use dlog_broker_cluster::client_fencing::{ClientGate, GateEntry};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::ConnectionInfo;
 use dlog_broker_context::connection::counts::{ConnectionPermit, PendingLogin};
 use dlog_broker_context::connection::usage::{Meter, UsedTopics};
-use dlog_broker_context::state::BrokerState;
-use dlog_env::task::boxed;
+use dlog_broker_node::config::Protocol;
+use dlog_env::task::{BoxFuture, boxed};
 use dlog_env::tls::TlsServer;
 use dlog_env::{ReadHalf, Stream, WriteHalf};
 use dlog_metadata::Endpoint;
@@ -38,62 +38,66 @@ pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// Accepts until `stop`; every connection becomes a task of `tasks`.
-pub async fn accept(
+pub fn accept(
     listener: BoundListener,
     state: Arc<BrokerState>,
     tasks: TaskTracker,
     stop: CancellationToken,
-) {
-    state.cluster.gate.add_listener(&listener.socket);
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            accepted = listener.accept() => accepted,
-            () = stop.cancelled() => return,
-        };
-        match accepted {
-            Ok((stream, peer)) => admit(&listener, &state, &tasks, &stop, stream.into(), peer),
-            Err(error) if is_of_one_connection(&error) => {
-                tracing::debug!(%error, listener = listener.endpoint.listener, "a connection ended before it was accepted");
-            }
-            // Close the file of a segment to free a descriptor for the connection. The file can be opened again.
-            Err(_)
-                if state
-                    .env
-                    .disk
-                    .kept()
-                    .is_some_and(|kept| kept.files.make_room()) => {}
-            Err(error) => {
-                // Probably the process is out of file descriptors or memory. Pause, until other connections
-                // have ended.
-                tracing::warn!(event = "accept_failed", %error, listener = listener.endpoint.listener, "cannot accept connections");
-                state.metrics.accept_failed();
-                tokio::select! {
-                    biased;
-                    () = tokio::time::sleep(ACCEPT_PAUSE) => {}
-                    () = stop.cancelled() => return,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        state.cluster.gate.add_listener(&listener.socket);
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                accepted = listener.accept() => accepted,
+                () = stop.cancelled() => return,
+            };
+            match accepted {
+                Ok((stream, peer)) => admit(&listener, &state, &tasks, &stop, stream.into(), peer),
+                Err(error) if is_of_one_connection(&error) => {
+                    tracing::debug!(%error, listener = listener.endpoint.listener, "a connection ended before it was accepted");
+                }
+                // Close the file of a segment to free a descriptor for the connection. The file can be opened again.
+                Err(_)
+                    if state
+                        .env
+                        .disk
+                        .kept()
+                        .is_some_and(|kept| kept.files.make_room()) => {}
+                Err(error) => {
+                    // Probably the process is out of file descriptors or memory. Pause, until other connections
+                    // have ended.
+                    tracing::warn!(event = "accept_failed", %error, listener = listener.endpoint.listener, "cannot accept connections");
+                    state.metrics.accept_failed();
+                    tokio::select! {
+                        biased;
+                        () = tokio::time::sleep(ACCEPT_PAUSE) => {}
+                        () = stop.cancelled() => return,
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 /// Ends all connections when another cluster has replaced this one. Their records would be missing there.
-pub async fn end_when_superseded(state: Arc<BrokerState>) {
-    let mut superseded = state.remote.watch_superseded();
-    while let Some(Ok(())) = state
-        .stopping
-        .run_until_cancelled(superseded.changed())
-        .await
-    {
-        if state.remote.is_superseded() {
-            state
-                .clients
-                .all()
-                .iter()
-                .for_each(|connection| connection.revoke());
+pub fn end_when_superseded(state: Arc<BrokerState>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut superseded = state.remote.watch_superseded();
+        while let Some(Ok(())) = state
+            .stopping
+            .run_until_cancelled(superseded.changed())
+            .await
+        {
+            if state.remote.is_superseded() {
+                state
+                    .clients
+                    .all()
+                    .iter()
+                    .for_each(|connection| connection.revoke());
+            }
         }
-    }
+    })
 }
 
 fn is_of_one_connection(error: &io::Error) -> bool {

@@ -11,14 +11,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dlog_broker_context::cluster::message::OPERATOR_KEY;
+use dlog_broker_cluster::message::OPERATOR_KEY;
 use dlog_broker_context::connection::{ConnectionInfo, Next};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::metrics::{RequestTimer, Waits};
 use dlog_broker_context::reply::{Outcome, Reply};
-use dlog_broker_context::request_id;
 use dlog_broker_context::served::SERVED;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::{BrokerState, Context};
+use dlog_broker_node::metrics::{RequestTimer, Waits};
+use dlog_broker_node::request_id;
 use dlog_env::transfer::Transfer;
 use dlog_protocol::frame::frame_prefix;
 use dlog_protocol::newer::{ExtraApi, ExtraRequest, UnregisterController};

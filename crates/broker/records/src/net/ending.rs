@@ -2,9 +2,9 @@
 
 use std::io;
 
-use dlog_broker_context::config::Protocol;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::ConnectionInfo;
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_node::config::Protocol;
 use dlog_env::tls;
 
 use super::connection::Ended;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use dlog_broker_context::config::{ListenerConfig, Protocol};
-use dlog_broker_context::error::{BrokerError, Result};
+use dlog_broker_node::config::{ListenerConfig, Protocol};
+use dlog_broker_node::error::{BrokerError, Result};
 use dlog_env::tls::{PlaintextPeers, TlsServer};
 use dlog_env::{Listener, Net, Stream};
 use dlog_metadata::Endpoint;

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::counts::PendingLogin;
 use dlog_broker_context::reply::{Outcome, Reply};
 use dlog_broker_context::served::SERVED;
-use dlog_broker_context::state::BrokerState;
+use dlog_env::task::BoxFuture;
 use dlog_protocol::frame::frame_prefix;
 use dlog_protocol::{FieldReader, RawRequest, RequestHead, parse_request};
 use dlog_security::act_for::{self, ActFor};
@@ -395,23 +396,25 @@ fn refused(reaction: Reaction) -> Ended {
 }
 
 /// Ends the connections of users that were removed, whenever some were.
-pub async fn end_revoked(state: std::sync::Arc<BrokerState>) {
-    loop {
-        tokio::select! {
-            biased;
-            () = state.stopping.cancelled() => return,
-            () = state.users_removed.notified() => {}
-        }
-        let image = state.image();
-        let users = &image.security().users;
-        for connection in state.clients.all() {
-            let is_gone = match &*connection.login.lock() {
-                Some(login) => !users.is_valid(login),
-                None => false,
-            };
-            if is_gone {
-                connection.revoke();
+pub fn end_revoked(state: std::sync::Arc<BrokerState>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            tokio::select! {
+                biased;
+                () = state.stopping.cancelled() => return,
+                () = state.users_removed.notified() => {}
+            }
+            let image = state.image();
+            let users = &image.security().users;
+            for connection in state.clients.all() {
+                let is_gone = match &*connection.login.lock() {
+                    Some(login) => !users.is_valid(login),
+                    None => false,
+                };
+                if is_gone {
+                    connection.revoke();
+                }
             }
         }
-    }
+    })
 }

@@ -9,6 +9,7 @@ mod holding;
 pub mod listener;
 pub mod login;
 mod outdated;
+pub mod peer;
 mod ranges;
 mod request_quota;
 mod system;

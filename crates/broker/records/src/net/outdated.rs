@@ -74,7 +74,7 @@ fn has_no_successor(
 mod tests {
     use bytes::BytesMut;
     use dlog_broker_context::served::SERVED;
-    use dlog_broker_context::tests::{apply, topic_records};
+    use dlog_broker_testing::{apply, topic_records};
     use dlog_metadata::record::PartitionState;
     use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
     use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};

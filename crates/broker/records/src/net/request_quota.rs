@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply, ReplyPart};
 use dlog_protocol::shape::throttle_position;
 

@@ -16,10 +16,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::ConnectionInfo;
-use dlog_broker_context::metrics::RequestTimer;
 use dlog_broker_context::reply::{Outcome, Reply, ReplyPart};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_node::metrics::RequestTimer;
 use dlog_env::task::run_blocking;
 use dlog_env::tls::TlsConnection;
 use dlog_env::{Stream, spawn_blocking};

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dlog_broker_context::Context;
 use dlog_broker_context::connection::refused_batches::{RefusedBatches, SentBatch};
-use dlog_broker_context::context::Context;
-use dlog_broker_context::disk_space::Refused;
-use dlog_broker_context::error::storage_error_code;
-use dlog_broker_context::partitions::{HostedTopic, Partition, TopicSettings};
+use dlog_broker_node::disk_space::Refused;
+use dlog_broker_node::error::storage_error_code;
+use dlog_broker_node::partitions::{HostedTopic, Partition, TopicSettings};
 use dlog_storage::record::{BATCH_HEADER_BYTES, RecordError, TimestampType};
 use dlog_storage::{AppendMode, Appended, Conditional, StorageError, VerificationGuard};
 use kafka_protocol::ResponseError;

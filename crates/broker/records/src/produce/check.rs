@@ -1,8 +1,8 @@
 //! Whether a producer's batch may be appended, and in which codec. Pure.
 
 use bytes::{Bytes, BytesMut};
-use dlog_broker_context::partitions::{AppendCondition, TopicSettings};
-use dlog_broker_context::topics::TopicError;
+use dlog_broker_coordinators::topics::TopicError;
+use dlog_broker_node::partitions::{AppendCondition, TopicSettings};
 use dlog_storage::record::{
     Batch, Compression, DeepRules, Fault, NO_TIMESTAMP, Recompress, RecordError, TimestampType,
     condition, patch_max_timestamp, recompress_with,
@@ -314,7 +314,7 @@ fn recompressed(
 mod tests {
     use std::collections::BTreeMap;
 
-    use dlog_broker_context::settings::Settings;
+    use dlog_broker_node::settings::Settings;
     use dlog_metadata::MetadataImage;
     use dlog_storage::record::BatchBuilder;
 

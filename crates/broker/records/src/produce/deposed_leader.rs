@@ -4,8 +4,8 @@
 //! The producer's next batch then looks out of order, which is fatal for librdkafka, or seems to expect an offset beyond the log's
 //! end. *Such a refusal is sent only after the controller has confirmed the leader epoch.*
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::partitions::{Partition, PartitionKey};
+use dlog_broker_cluster::Cluster;
+use dlog_broker_node::partitions::{Partition, PartitionKey};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 

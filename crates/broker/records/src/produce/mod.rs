@@ -25,9 +25,9 @@ mod schemas;
 mod transaction;
 
 use bytes::Bytes;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::{TopicRef, TopicSettings};
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply};
+use dlog_broker_node::partitions::{TopicRef, TopicSettings};
 use dlog_protocol::{ProtocolError, RawRequest};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ProduceRequest, TopicName};

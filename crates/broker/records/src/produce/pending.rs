@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::error::storage_error_code;
-use dlog_broker_context::metrics::Waits;
-use dlog_broker_context::partitions::Partition;
+use dlog_broker_cluster::Cluster;
+use dlog_broker_node::error::storage_error_code;
+use dlog_broker_node::metrics::Waits;
+use dlog_broker_node::partitions::Partition;
 use dlog_storage::{Acknowledged, Appended, CommittedAppend, Log, StorageError};
 use futures_util::future::Either;
 use futures_util::{FutureExt, poll};

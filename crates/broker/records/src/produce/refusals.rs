@@ -1,10 +1,10 @@
 //! Which batches are refused before they are looked at: all of a request, or those of single topics.
 
+use dlog_broker_cluster::mirror_commands::check_not_mirrored;
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::cluster::mirror_commands::check_not_mirrored;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::internal_topics::is_closed_to;
-use dlog_broker_context::partitions::HostedTopic;
+use dlog_broker_coordinators::internal_topics::is_closed_to;
+use dlog_broker_node::partitions::HostedTopic;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::MirrorState;
 use dlog_security::acl::Operation;

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use dlog_broker_context::partitions::Partition;
+use dlog_broker_node::partitions::Partition;
 use dlog_storage::{Acknowledged, StorageError};
 use tokio::time::{Instant, timeout_at};
 

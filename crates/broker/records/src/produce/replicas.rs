@@ -2,8 +2,8 @@
 
 use std::cell::RefCell;
 
-use dlog_broker_context::cluster::Cluster;
-use dlog_broker_context::partitions::Standing;
+use dlog_broker_cluster::Cluster;
+use dlog_broker_node::partitions::Standing;
 use dlog_replication::NodeId;
 use kafka_protocol::ResponseError;
 

@@ -1,9 +1,9 @@
 //! The answer to a producer: the result of each batch, and the leaders of partitions that have moved.
 
-use dlog_broker_context::context::Context;
+use dlog_broker_context::Context;
 use dlog_broker_context::endpoints::leader_endpoints;
-use dlog_broker_context::reads::current_leader::{current_leader, is_elsewhere};
 use dlog_broker_context::reply::Reply;
+use dlog_broker_hosting::reads::current_leader::{current_leader, is_elsewhere};
 use dlog_protocol::{ProtocolError, encode_response};
 use dlog_storage::Appended;
 use kafka_protocol::ResponseError;

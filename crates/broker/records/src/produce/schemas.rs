@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::partitions::HostedTopic;
+use dlog_broker_context::Context;
+use dlog_broker_node::partitions::HostedTopic;
 use dlog_storage::record::{Batch, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;

@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 
 use bytes::{Buf, Bytes};
+use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_context::context::Context;
-use dlog_broker_context::transactions::{self, Membership};
+use dlog_broker_coordinators::transactions::{self, Membership};
 use dlog_security::acl::{Operation, Resource};
 use dlog_storage::VerificationGuard;
 use dlog_transactions::{Producer, TopicPartition};

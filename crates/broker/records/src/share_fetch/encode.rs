@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, BytesMut};
 use dlog_broker_context::reply::{Reply, ReplyPart};
-use dlog_broker_context::share::ShareRefusal;
+use dlog_broker_coordinators::share::ShareRefusal;
 use dlog_protocol::newer::share::NO_LEADER;
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 use dlog_share::Acquired;

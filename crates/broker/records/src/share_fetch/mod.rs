@@ -10,15 +10,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::context::Context;
-use dlog_broker_context::metrics::Waits;
-use dlog_broker_context::partitions::{HostedTopic, Partition, TopicRef, Waiting};
+use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply};
-use dlog_broker_context::share::workers::{Allowance, Holdings, Worker};
-use dlog_broker_context::share::{
+use dlog_broker_coordinators::share::workers::{Allowance, Holdings, Worker};
+use dlog_broker_coordinators::share::{
     AcquireResult, Loaded, RecordRequest, SharePart, ShareRefusal, TopicPartition, limits,
     other_leaders,
 };
+use dlog_broker_node::metrics::Waits;
+use dlog_broker_node::partitions::{HostedTopic, Partition, TopicRef, Waiting};
 use dlog_protocol::newer::share::{ShareFetchRequest, share_fetch_request};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};

@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_context::cluster::frames::GREETING;
+use dlog_broker_cluster::frames::GREETING;
 use dlog_broker_context::connection::log_limit::LogLimit;
 use dlog_broker_records::net::accept;
 use dlog_broker_records::net::connection::Ended;
 use dlog_broker_records::net::listener::BoundListener;
 use dlog_broker_records::net::login::LOGIN_TIMEOUT;
+use dlog_broker_records::net::peer::{self, PeerConnection};
 use dlog_broker_records::net::transport::Transport;
 use dlog_env::Stream;
 use dlog_env::task::boxed;
@@ -20,7 +21,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{PeerConnection, PeerPort};
+use super::PeerPort;
 
 /// Limit of connections to the peer port. Other nodes need a few connections each.
 const MAX_CONNECTIONS: usize = 10_000;
@@ -129,7 +130,7 @@ impl Connections {
         };
         let serving = async {
             if is_greeting {
-                return self.port.answer_all(stream, connection).await;
+                return peer::serve(&*self.port, stream, connection).await;
             }
             let state = self.port.state.wait().await;
             let (listener, tasks, stop) = (&self.listener, &self.tasks, &self.stop);

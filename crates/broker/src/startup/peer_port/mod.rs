@@ -7,63 +7,31 @@
 mod connections;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use dlog_broker_context::cluster::frames::{self, GREETING};
-use dlog_broker_context::cluster::message::{
-    self, CONFIRM_REPORTS, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REPORT, REQUEST,
-    Report,
+use dlog_broker_cluster::frames::GREETING;
+use dlog_broker_cluster::message::{
+    self, CONFIRM_REPORTS, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REQUEST, Report,
 };
-use dlog_broker_context::cluster::outdated::{self, FolderAnswer};
-use dlog_broker_context::cluster::{Cluster, members, voting, watchdog};
+use dlog_broker_cluster::outdated::{self, FolderAnswer};
+use dlog_broker_cluster::{Cluster, members, voting, watchdog};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::clients;
-use dlog_broker_context::identity::Identity;
-use dlog_broker_context::run_history::Runs;
-use dlog_broker_context::state::BrokerState;
-use dlog_broker_context::{replication, request_id, share};
+use dlog_broker_coordinators::share;
+use dlog_broker_hosting::replication;
 use dlog_broker_monitoring::{offline, verify};
-use dlog_broker_records::net::transport::Transport;
+use dlog_broker_node::identity::Identity;
+use dlog_broker_node::request_id;
+use dlog_broker_node::run_history::Runs;
+use dlog_broker_records::net::peer::{PeerConnection, PeerHandler, ReportError};
 use dlog_controller::StoredMetadata;
-use dlog_protocol::FieldError;
+use dlog_env::task::BoxFuture;
 use dlog_protocol::frame::PREFIX_BYTES;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use tokio::io::{AsyncReadExt, BufReader};
+use tokio::io::AsyncReadExt;
 use tokio::sync::SetOnce;
 use uuid::Uuid;
-
-/// The reason why a report is not applied.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum ReportError {
-    #[error("it cannot be read: {0}")]
-    Malformed(#[from] FieldError),
-    #[error("it comes from another cluster")]
-    OtherCluster,
-    #[error("the follower reports on another connection")]
-    Superseded,
-    #[error("this node does not lead partitions yet")]
-    Starting,
-}
-
-/// A connection to the peer port.
-struct PeerConnection {
-    peer: SocketAddr,
-    /// A connection that was accepted later has a larger number.
-    number: u64,
-    /// Set when a report was refused. The connection must end without an answer, so that the follower repeats it on a new one.
-    refusal: Option<ReportError>,
-}
-
-impl PeerConnection {
-    fn new(peer: SocketAddr, number: u64) -> Self {
-        Self {
-            peer,
-            number,
-            refusal: None,
-        }
-    }
-}
 
 /// The state of the peer port. The start of the node fills it step by step.
 pub(crate) struct PeerPort {
@@ -134,55 +102,6 @@ impl PeerPort {
     /// Sets the state of the node, which serves now. Waiting connections that speak Kafka's protocol continue.
     pub(crate) fn serve(&self, state: Arc<BrokerState>) {
         let _ = self.state.set(state);
-    }
-
-    /// Answers the frames of a node, one after the other.
-    async fn answer_all(&self, stream: Transport, mut connection: PeerConnection) {
-        let peer = connection.peer;
-        let Some((reading, mut writing)) = stream.into_split() else {
-            return;
-        };
-        let mut reading = BufReader::new(reading);
-        if reading.read_u8().await.is_err() {
-            return;
-        }
-        loop {
-            let frame = match frames::read(&mut reading).await {
-                Ok(Some(frame)) => frame,
-                Ok(None) => return,
-                Err(error) => {
-                    tracing::debug!(%peer, %error, "a connection from another node failed");
-                    return;
-                }
-            };
-            let answer = if let Some((&REPORT, content)) = frame.split_first() {
-                connection.refusal = self.apply_report(content, connection.number).err();
-                None
-            } else {
-                Some(self.answer(&frame, &mut connection).await)
-            };
-            if let Some(error) = &connection.refusal {
-                tracing::debug!(%peer, %error, "the report of a follower was refused");
-                return;
-            }
-            if let Some(answer) = answer
-                && frames::write(&mut writing, &answer).await.is_err()
-            {
-                return;
-            }
-        }
-    }
-
-    /// Applies a binary report from the connection with this number.
-    fn apply_report(&self, content: &[u8], number: u64) -> Result<(), ReportError> {
-        let (cluster_id, report) = Report::decode(content)?;
-        if self
-            .identity()
-            .is_none_or(|own| own.cluster_id != cluster_id)
-        {
-            return Err(ReportError::OtherCluster);
-        }
-        self.apply_if_newest(&self.report_connections.read(), &report, number)
     }
 
     /// Applies a report in JSON. Its connection supersedes the follower's older ones.
@@ -404,7 +323,7 @@ impl PeerPort {
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
             (PeerRequest::Batches(range), Some(_)) => match self.state.get() {
-                Some(state) => dlog_broker_context::repair::segment::supply(state, range).await,
+                Some(state) => dlog_broker_hosting::repair::segment::supply(state, range).await,
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
             (PeerRequest::Clients, Some(_)) => match self.state.get() {
@@ -434,9 +353,9 @@ impl PeerPort {
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
             (PeerRequest::Remote(request), Some(_)) => match self.state.get() {
-                Some(state) => PeerAnswer::Remote(
-                    dlog_broker_context::backup::answer_node(state, request).await,
-                ),
+                Some(state) => {
+                    PeerAnswer::Remote(dlog_broker_backup_tasks::answer_node(state, request).await)
+                }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
             (PeerRequest::Mirror(request), Some(_)) => match self.state.get() {
@@ -470,6 +389,27 @@ impl PeerPort {
                 PeerAnswer::Ack
             }
         }
+    }
+}
+
+impl PeerHandler for PeerPort {
+    fn apply_report(&self, content: &[u8], number: u64) -> Result<(), ReportError> {
+        let (cluster_id, report) = Report::decode(content)?;
+        if self
+            .identity()
+            .is_none_or(|own| own.cluster_id != cluster_id)
+        {
+            return Err(ReportError::OtherCluster);
+        }
+        self.apply_if_newest(&self.report_connections.read(), &report, number)
+    }
+
+    fn respond<'a>(
+        &'a self,
+        frame: &'a [u8],
+        connection: &'a mut PeerConnection,
+    ) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(self.answer(frame, connection))
     }
 }
 

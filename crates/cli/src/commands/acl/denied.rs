@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use dlog_broker_admin_apis::operator::messages::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_broker_context::access::Denial;
+use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_client::Client;
 use dlog_security::acl::{Acl, Operation, PatternType, ResourceType};
 use serde_json::json;

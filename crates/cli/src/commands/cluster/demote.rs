@@ -1,7 +1,7 @@
 //! `dlog cluster demote` and `undemote`.
 
 use anyhow::Result;
-use dlog_broker_admin_apis::operator::messages::FurtherQuestion;
+use dlog_broker_context::operator_messages::FurtherQuestion;
 use dlog_client::Client;
 
 use super::{ask, status};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dlog_broker_context::cluster::status::Status;
+use dlog_broker_cluster::status::Status;
 
 use crate::commands::connection::note;
 

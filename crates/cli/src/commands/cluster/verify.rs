@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
-use dlog_broker_monitoring::verify::Verified;
+use dlog_broker_context::operator_messages::{Question, Reply, Verified};
 use dlog_client::{Client, ConfigResource, Position};
 use serde_json::json;
 

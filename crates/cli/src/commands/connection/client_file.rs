@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_broker_context::mounted_credentials;
+use dlog_broker_node::mounted_credentials;
 use dlog_client::{ClientLogin, TokenSource};
 use dlog_env::tls::{CertificateError, Identity, Pem, TlsClient, TrustedRoots};
 use dlog_env::{Env, Net};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use dlog_broker_context::cluster::status::{NodeStatus, Status};
+use dlog_broker_cluster::status::{NodeStatus, Status};
 use dlog_client::Client;
 use dlog_env::task::boxed;
 use dlog_metadata::BrokerLife;

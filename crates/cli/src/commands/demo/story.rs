@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dlog_broker_context::cluster::status::{NodeStatus, Status};
+use dlog_broker_cluster::status::{NodeStatus, Status};
 use dlog_client::PartitionInfo;
 use dlog_metadata::BrokerLife;
 
@@ -107,7 +107,7 @@ fn named(partitions: &[i32]) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use dlog_broker_context::cluster::status::Named;
+    use dlog_broker_cluster::status::Named;
     use dlog_broker_monitoring::offline::Offline;
 
     use super::*;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
+use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_client::Client;
 use dlog_view::why::{Explanation, Verdict};
 use tokio::time::{Instant, sleep};

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgGroup, Parser};
-use dlog_broker_context::identity::kafka_uuid;
+use dlog_broker_node::identity::kafka_uuid;
 use dlog_client::{Client, ConfigResource, TopicInfo};
 use kafka_protocol::ResponseError;
 use regex::Regex;

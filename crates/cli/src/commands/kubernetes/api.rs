@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use dlog_broker_context::cluster::bracketed;
+use dlog_broker_cluster::bracketed;
 use dlog_env::https::client_builder;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, StatusCode, Url};

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use dlog_broker_admin_apis::operator::messages::{FurtherQuestion, Question};
-use dlog_broker_context::cluster::status::Status;
+use dlog_broker_cluster::status::Status;
+use dlog_broker_context::operator_messages::{FurtherQuestion, Question};
 use dlog_client::{Client, ClientError};
 use dlog_metadata::BrokerLife;
 use serde_json::Value;

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
-use dlog_broker_context::mounted_credentials::{PASSWORD, USERNAME};
+use dlog_broker_node::mounted_credentials::{PASSWORD, USERNAME};
 use dlog_env::Random;
 use dlog_env::tls::{AUTHORITIES, Certificates, Identity, Pem};
 use serde_json::{Value, json};

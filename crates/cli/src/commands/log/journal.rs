@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use dlog_broker::OfflineJournal;
-use dlog_broker_context::partitions::directories::folder_of_deleted;
+use dlog_broker_node::partitions::directories::folder_of_deleted;
 use dlog_storage::disk::RealDisk;
 use dlog_storage::offline::{JournalProblem, JournalReader, LogView, needs_journal};
 use dlog_storage::{Journal, StorageError};

@@ -6,10 +6,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use dlog_backup::{Archive, clusters};
-use dlog_broker_admin_apis::operator::messages::{FurtherQuestion, FurtherReply, Question, Reply};
-use dlog_broker_context::backup::{
+use dlog_broker_backup_tasks::{
     CopiesStatus, FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask,
 };
+use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply, Question, Reply};
 use dlog_client::Client;
 use dlog_objects::{Checked, Location, Severity, Store, Stores};
 use dlog_remote::names::Names;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use dlog_broker_context::backup::{MendRequest, StoreResult, StoreTask};
-use dlog_broker_context::cluster::message::uploads::{Mend, Mended};
+use dlog_broker_backup_tasks::{MendRequest, StoreResult, StoreTask};
+use dlog_broker_cluster::message::uploads::{Mend, Mended};
 use dlog_client::Client;
 use dlog_sort::ColdSort;
 use serde_json::json;

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use dlog_broker_context::backup::{CopiesStatus, RestoringTopic};
-use dlog_broker_context::cluster::message::uploads::NodeCopies;
+use dlog_broker_backup_tasks::{CopiesStatus, RestoringTopic};
+use dlog_broker_cluster::message::uploads::NodeCopies;
 use dlog_objects::Operation;
 use serde_json::{Value, json};
 

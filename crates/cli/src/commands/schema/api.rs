@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, Write as _};
 
 use anyhow::{Result, anyhow, bail};
-use dlog_broker_admin_apis::operator::messages::{Question, Reply};
+use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_broker_context::schema_registry::RegistryRequest;
 use dlog_client::{Client, ClientError};
 use dlog_registry::{Bundle, Code, Found};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker::Broker;
-use dlog_broker_admin_apis::operator::messages::{KEY, Question, Reply};
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::{PortClients, PortLogins, denied_requests, deny_rules};
 use dlog_broker_context::connection::clients::connected;
 use dlog_broker_context::lag::ahead::ask_leaders;
-use dlog_broker_context::mirror::{Cutover, MirrorQuestion, MirrorReply};
-use dlog_broker_context::state::BrokerState;
+use dlog_broker_context::operator_messages::{KEY, Question, Reply};
+use dlog_broker_mirror::{Cutover, MirrorQuestion, MirrorReply};
 use dlog_broker_monitoring::view;
 use dlog_client::{Client, ClientError};
 use dlog_console::{Admitted, Answer, ConsoleState, Node, NodeChange, NodeInfo, SignOnNode};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use dlog_broker::Broker;
+use dlog_broker_cluster::bracketed;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::{PortClients, PortLogins};
-use dlog_broker_context::cluster::bracketed;
-use dlog_broker_context::state::BrokerState;
 use dlog_client::ClientConfig;
 use dlog_grpc::{Answer, Backend, GrpcPort, GrpcServer, Node, RecordLimits};
 use dlog_metadata::configs::topic::TopicValues;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::anyhow;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::PortLogins;
-use dlog_broker_context::state::BrokerState;
 use dlog_broker_monitoring::in_sync::{InSyncCheck, is_slow};
 use dlog_broker_monitoring::metrics::vitals;
 use dlog_console::{Console, ConsoleError, ConsolePort, ConsoleState, Limits};

@@ -11,7 +11,7 @@ use std::{panic, thread};
 
 use anyhow::{Context as _, anyhow};
 use dlog_broker::loggers::{self, ROOT};
-use dlog_broker_context::request_id;
+use dlog_broker_node::request_id;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::MakeWriter;

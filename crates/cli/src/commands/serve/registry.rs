@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use dlog_broker::Broker;
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::PortRights;
 use dlog_broker_context::schema_registry::{RegistryRequest, RegistryResponse, SchemaRegistry};
-use dlog_broker_context::state::BrokerState;
 use dlog_client::ClientConfig;
 use dlog_console::{Answer, Console, ConsolePort, ConsoleState, Limits};
 use dlog_metadata::MetadataImage;

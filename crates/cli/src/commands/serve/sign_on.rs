@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::PortLogins;
-use dlog_broker_context::state::BrokerState;
 use dlog_console::{Answer, SignOnNode};
 use dlog_metadata::configs::broker::SecurityValues;
 use dlog_oidc::{ProviderCache, SignOn, TokenRules};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
-use dlog_broker_context::backup::{
+use dlog_broker_backup_tasks::{
     FurtherStoreResult, FurtherStoreTask, RestoreRequest, StoreResult, StoreTask,
 };
 use dlog_client::{Client, ClientError};

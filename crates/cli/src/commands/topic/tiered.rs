@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dlog_broker_context::backup::{StoreResult, StoreTask};
-use dlog_broker_context::cluster::message::uploads::TieredPartition;
+use dlog_broker_backup_tasks::{StoreResult, StoreTask};
+use dlog_broker_cluster::message::uploads::TieredPartition;
 use dlog_client::{Client, Setting};
 use dlog_metadata::configs::topic::asks_for_tiering;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Translates `listeners`, `advertised.listeners` and the map of their protocols.
 
-use dlog_broker_context::config::PEER_LISTENER;
+use dlog_broker_node::config::PEER_LISTENER;
 use dlog_metadata::configs::split_list;
 
 use super::{ConfigError, Given, KafkaSettings, Translated, refuse};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dlog_broker_context::share::store::STATE_TOPIC;
+use dlog_broker_coordinators::share::store::STATE_TOPIC;
 use dlog_client::ClientError;
 use dlog_share::codec::{RecordKey, SnapshotValue, UpdateValue, decode_key};
 use dlog_share::{Delivered, DeliveryState, ShareKey, StateBatch};

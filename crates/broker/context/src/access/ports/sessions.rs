@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::{Command, PeerAnswer, SecurityChange};
 use dlog_env::task::boxed;
 use dlog_metadata::configs::broker::SecurityValues;
 use dlog_metadata::session_keys;
@@ -18,7 +19,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::tokens::check_groups;
-use crate::cluster::{Command, PeerAnswer, SecurityChange};
 use crate::state::BrokerState;
 
 /// Longest wait of a login until the other nodes have a new key.

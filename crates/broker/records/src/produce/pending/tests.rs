@@ -4,10 +4,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use dlog_broker_context::config::BrokerConfig;
-use dlog_broker_context::partitions::TopicRef;
-use dlog_broker_context::tests::coordinators;
-use dlog_broker_context::topics::NewTopic;
+use dlog_broker_coordinators::CoordinatorState;
+use dlog_broker_coordinators::topics::NewTopic;
+use dlog_broker_hosting::HostState;
+use dlog_broker_node::config::BrokerConfig;
+use dlog_broker_node::partitions::TopicRef;
+use dlog_broker_testing::host;
 use dlog_storage::AppendMode;
 use dlog_storage::record::BatchBuilder;
 use futures_util::future::LocalBoxFuture;
@@ -25,7 +27,7 @@ async fn request() -> (Vec<Arc<Partition>>, LocalBoxFuture<'static, Vec<i16>>) {
         data_dir: dir.path().join("data"),
         ..BrokerConfig::default()
     };
-    let state = coordinators(config).await;
+    let state = CoordinatorState::new(host(config, HostState::new).await);
     let new = NewTopic {
         name: "t".to_owned(),
         partitions: 3,

@@ -1,0 +1,324 @@
+use dlog_broker_testing::{apply, registered, serves, topic_records};
+use dlog_controller::elections::LostData;
+use dlog_metadata::record::VOTES_VERSION;
+use dlog_metadata::verdicts::{Sign, Stage};
+use dlog_replication::Leadership;
+use dlog_storage::disk::{SplitMix, each_seed};
+use uuid::Uuid;
+
+use super::super::tests::carry_out;
+use super::*;
+use crate::IsrProposal;
+use crate::moves::Election;
+
+const STALL: Sign = Sign::Stall { for_ms: 1000 };
+const FULL: Sign = Sign::Full { free_bytes: 0 };
+const SLOW: Sign = Sign::Slow {
+    sync_us: 100_000,
+    peers_us: None,
+};
+const PREFERRED: Command = Command::Elect {
+    election: Election::Preferred,
+    partitions: None,
+};
+
+/// Five nodes that serve, and a partition.
+struct World(MetadataImage);
+
+impl World {
+    fn new(replicas: &[i32]) -> Self {
+        let mut image = MetadataImage::default();
+        let partition = PartitionState::new(replicas.to_vec());
+        apply(&mut image, topic_records("t", vec![partition]));
+        for node in 1..=5 {
+            apply(&mut image, [registered(node, None), serves(node)]);
+        }
+        Self(image)
+    }
+
+    fn run(&mut self, command: &Command) {
+        carry_out(&mut self.0, command).unwrap();
+    }
+
+    fn judge(&mut self, node: i32, sign: Sign, stage: Stage) {
+        let verdict = Some(Verdict {
+            sign,
+            stage,
+            relapses: 0,
+        });
+        self.run(&Command::Judge { node, verdict });
+    }
+
+    fn demote(&mut self, node: i32, is_demoted: bool) {
+        self.run(&Command::Demote {
+            node,
+            is_demoted,
+            directory_id: None,
+        });
+    }
+
+    fn epoch(&self, node: i32) -> i64 {
+        self.0.broker(node).unwrap().epoch
+    }
+
+    fn change_life(&mut self, node: i32, life: BrokerLife) {
+        let epoch = self.epoch(node);
+        self.run(&Command::ChangeLife { node, epoch, life });
+    }
+
+    fn restart(&mut self, node_id: i32, folder: u128, reads: u32) {
+        self.start(node_id, folder, reads, true);
+    }
+
+    fn start(&mut self, node_id: i32, folder: u128, reads: u32, stopped_cleanly: bool) {
+        self.run(&Command::Register(Registration {
+            cluster_id: "cluster".to_owned(),
+            node_id,
+            directory_id: Uuid::from_u128(folder),
+            endpoints: Vec::new(),
+            rack: None,
+            reads,
+            after: self.epoch(node_id),
+            lost: LostData::Nothing,
+            runs: None,
+            replaces: None,
+            stopped_cleanly,
+            lost_besides_metadata: None,
+        }));
+        self.change_life(node_id, BrokerLife::Active);
+    }
+
+    /// The last partition.
+    fn now(&self) -> PartitionState {
+        let topic = self.0.topic("t").unwrap();
+        topic.partitions.last().unwrap().clone()
+    }
+
+    fn led(&self) -> (i32, Vec<i32>) {
+        let now = self.now();
+        (now.leader.unwrap(), now.isr.into_iter().collect())
+    }
+
+    /// The proposal of the leader, when all followers have caught up.
+    fn proposal(&self) -> Option<Command> {
+        let (image, now) = (&self.0, self.now());
+        let node = now.leader?;
+        let mut leads = Leadership::new(node, self.epoch(node), now.clone(), 0, 0);
+        for follower in &now.replicas {
+            leads.reported(*follower, self.epoch(*follower), 0);
+        }
+        let min_insync = TopicSettings::default_min_insync(now.replicas.len());
+        let can_join = |other, _| image.is_active(other);
+        let change = if verdicts::are_known_to(image, node) {
+            leads.propose_ranked(0, min_insync, can_join, |it| verdicts::rank(image, it))?
+        } else {
+            leads.propose(0, min_insync, can_join)?
+        };
+        let changes = vec![IsrProposal {
+            topic: Uuid::nil(),
+            partition: 0,
+            change,
+        }];
+        Some(Command::ChangeIsr { node, changes })
+    }
+
+    /// Lets the leader and the controller act until neither changes the partition.
+    fn settle(&mut self) {
+        for _ in 0..5 {
+            let before = self.now();
+            if let Some(proposal) = self.proposal() {
+                self.run(&proposal);
+            }
+            self.run(&Command::ApplyVerdicts);
+            self.run(&PREFERRED);
+            if self.now() == before {
+                return;
+            }
+        }
+        panic!("the leader and the controller disagree: {:?}", self.now());
+    }
+}
+
+#[test]
+fn a_degraded_leader_leaves_then_joins_and_leads_last() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.judge(1, SLOW, Stage::Degraded);
+    assert_eq!(world.led(), (2, vec![2, 3]));
+    assert!(world.proposal().is_none());
+    for (stage, leader) in [(Stage::Recovering, 2), (Stage::Recovered, 1)] {
+        world.judge(1, SLOW, stage);
+        world.settle();
+        assert_eq!(world.led(), (leader, vec![1, 2, 3]));
+    }
+}
+
+#[test]
+fn a_degraded_node_replaces_a_worse_one_and_leads_when_no_other_can() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.judge(1, SLOW, Stage::Degraded);
+    world.judge(2, STALL, Stage::Degraded);
+    world.run(&world.proposal().unwrap());
+    assert_eq!(world.led(), (3, vec![1, 3]));
+    world.change_life(3, BrokerLife::Fenced);
+    assert_eq!(world.led(), (1, vec![1, 3]));
+}
+
+#[test]
+fn a_failover_skips_a_demoted_node_in_one_epoch() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.demote(2, true);
+    world.change_life(1, BrokerLife::Fenced);
+    assert_eq!(world.led(), (3, vec![2, 3]));
+    assert_eq!(world.now().leader_epoch, 1);
+}
+
+#[test]
+fn a_new_partition_begins_without_the_degraded_node() {
+    let mut world = World::new(&[4]);
+    world.judge(1, STALL, Stage::Degraded);
+    world.run(&Command::AddPartitions {
+        topic: "t".to_owned(),
+        total: 2,
+        assignments: Some(vec![vec![1, 2, 3]]),
+    });
+    assert_eq!(world.led(), (2, vec![2, 3]));
+    assert_eq!(world.now().leader_epoch, 0);
+}
+
+#[test]
+fn a_broken_replica_does_not_get_the_leadership_back() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.change_life(3, BrokerLife::Fenced);
+    world.demote(1, true);
+    let partitions = vec![(Uuid::nil(), 0)];
+    world.run(&Command::GiveUp {
+        are_offline: true,
+        node: 2,
+        partitions,
+    });
+    world.settle();
+    assert_eq!(world.led(), (1, vec![1, 2]));
+}
+
+/// Node 1 leads although its disk is full, because node 2 is unverified. Node 3 is outside the ISR.
+fn degraded_leader_with_unverified_follower() -> World {
+    let mut world = World::new(&[1, 2, 3]);
+    for node in 1..=5 {
+        world.restart(node, 7, VOTES_VERSION);
+        world.settle();
+    }
+    world.restart(3, 7, VOTES_VERSION);
+    world.start(2, 7, VOTES_VERSION, false);
+    world.judge(1, FULL, Stage::Degraded);
+    assert_eq!(world.led(), (1, vec![1, 2]));
+    world
+}
+
+#[test]
+fn an_ineligible_proposal_raises_the_partition_epoch_when_a_degraded_leader_must_stay() {
+    let mut world = degraded_leader_with_unverified_follower();
+    let proposal = world.proposal().unwrap();
+    world.restart(3, 7, VOTES_VERSION);
+    let before = world.now();
+    world.run(&proposal);
+    let expected = PartitionState {
+        partition_epoch: before.partition_epoch + 1,
+        ..before
+    };
+    assert_eq!(world.now(), expected);
+}
+
+#[test]
+fn the_reports_of_a_replaced_replica_expire_when_a_degraded_leader_must_stay() {
+    let mut world = degraded_leader_with_unverified_follower();
+    let before = world.now();
+    world.run(&Command::ReplaceReplica {
+        node: 3,
+        partition: (Uuid::nil(), 0),
+    });
+    assert_eq!(world.led(), (1, vec![1, 2]));
+    assert_eq!(world.now().leader_epoch, before.leader_epoch + 1);
+    let replaced = world.now();
+    world.run(&Command::ApplyVerdicts);
+    world.run(&PREFERRED);
+    assert_eq!(world.now(), replaced);
+}
+
+#[test]
+fn verdicts_and_demotions_end_with_their_subject() {
+    let stored_after = |act: fn(&mut World)| {
+        let mut world = World::new(&[2]);
+        world.restart(1, 7, VERDICT_VERSION);
+        world.judge(1, FULL, Stage::Degraded);
+        world.demote(1, true);
+        act(&mut world);
+        (
+            verdicts::verdict(&world.0, 1).is_some(),
+            verdicts::is_demoted(&world.0, 1),
+        )
+    };
+    assert_eq!(
+        stored_after(|it| it.restart(1, 7, VERDICT_VERSION)),
+        (true, true)
+    );
+    assert_eq!(
+        stored_after(|it| it.restart(1, 8, VERDICT_VERSION)),
+        (false, true)
+    );
+    assert_eq!(
+        stored_after(|it| it.restart(1, 7, VERDICT_VERSION - 1)),
+        (false, true)
+    );
+    assert_eq!(stored_after(|it| it.demote(1, false)), (false, false));
+    let removed = stored_after(|world| {
+        world.change_life(1, BrokerLife::Fenced);
+        world.run(&Command::Unregister {
+            node: 1,
+            directory_id: None,
+        });
+        world.judge(1, FULL, Stage::Degraded);
+    });
+    assert_eq!(removed, (false, false));
+}
+
+fn random_event(world: &mut World, random: &mut SplitMix) {
+    let node = 1 + random.below(5) as i32;
+    let sign = [STALL, FULL, SLOW][random.index(3)];
+    match random.below(9) {
+        0 | 1 => world.judge(node, sign, Stage::Degraded),
+        2 => world.judge(node, sign, Stage::Recovering),
+        3 => world.judge(node, sign, Stage::Recovered),
+        4 => world.demote(node, random.chance(50)),
+        5 => world.change_life(node, BrokerLife::Fenced),
+        6 => world.restart(node, 7, VERDICT_VERSION - u32::from(random.chance(30))),
+        _ => world.change_life(node, BrokerLife::Active),
+    }
+}
+
+#[test]
+fn in_random_histories_the_best_member_leads_and_the_leader_agrees_with_the_controller() {
+    each_seed(0..40, |seed| {
+        let mut random = SplitMix(seed);
+        let replicas: Vec<i32> = (1..).take(2 + random.index(4)).collect();
+        let min_insync = TopicSettings::default_min_insync(replicas.len());
+        let mut world = World::new(&replicas);
+        for _ in 0..25 {
+            let before = world.now();
+            random_event(&mut world, &mut random);
+            let now = world.now();
+            assert!(now.isr.is_subset(&before.isr) && now.isr.len() >= min_insync);
+            assert!(now.leader == before.leader || now.leader_epoch > before.leader_epoch);
+            let Some(leader) = now.leader else {
+                assert!(!now.isr.iter().any(|node| world.0.is_active(*node)));
+                continue;
+            };
+            assert!(now.isr.contains(&leader));
+            assert!(now.ranks_first(leader, |node| verdicts::rank(&world.0, node)));
+            world.settle();
+            let is_active = |node: i32| world.0.is_active(node);
+            let serving = replicas.iter().filter(|node| is_active(**node)).count();
+            let takes_writes = world.now().has_enough_in_sync(min_insync, is_active);
+            assert_eq!(takes_writes, serving >= min_insync);
+        }
+    });
+}

@@ -1,0 +1,119 @@
+//! The ISR that this node reports for any partition of the cluster.
+//!
+//! The metadata say which nodes are down. Only a leader knows which of its followers lag, so it announces them to the other
+//! nodes. *An announcement affects only reports. It is not stored, and counts for a limited time.*
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dlog_broker_node::partitions::PartitionKey;
+use dlog_metadata::MetadataImage;
+use dlog_replication::{NodeId, PartitionState, ReportedIsr};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::Cluster;
+
+/// Time for which an announcement counts. The leader repeats it much more often.
+const VALID_FOR: Duration = Duration::from_secs(10);
+
+/// The announcement of a leader: all its partitions with lagging members of the ISR. It replaces the previous one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Lagging {
+    /// The leader.
+    pub leader: NodeId,
+    /// The partitions.
+    pub partitions: Vec<LaggingPartition>,
+}
+
+/// A partition with lagging members of the ISR.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LaggingPartition {
+    /// Id of the topic.
+    pub topic: Uuid,
+    /// Index in the topic.
+    pub partition: i32,
+    /// The epoch of the leader.
+    pub leader_epoch: i32,
+    /// The members that have lacked records for longer than `replica.lag.time.max.ms`.
+    pub followers: Vec<NodeId>,
+}
+
+/// The last announcement of a leader.
+#[derive(Debug)]
+pub struct Announcement {
+    received: Instant,
+    partitions: BTreeMap<PartitionKey, LaggingPartition>,
+}
+
+impl Announcement {
+    /// The lagging followers of a partition in a leader epoch.
+    fn followers(&self, key: PartitionKey, leader_epoch: i32, now: Instant) -> Option<&[NodeId]> {
+        let known = self.partitions.get(&key)?;
+        let is_current = known.leader_epoch == leader_epoch && now < self.received + VALID_FOR;
+        is_current.then_some(&known.followers)
+    }
+}
+
+/// The last announcements, by leader.
+pub(crate) type Announcements = watch::Sender<BTreeMap<NodeId, Announcement>>;
+
+impl Cluster {
+    /// The in-sync replicas and the eligible leaders of a partition, for clients and operators. `key` is the id of its topic and
+    /// its index.
+    pub fn reported_isr(
+        &self,
+        image: &MetadataImage,
+        key: PartitionKey,
+        state: &PartitionState,
+    ) -> ReportedIsr {
+        let announcements = self.lagging.borrow();
+        let of_leader = state.leader.and_then(|leader| announcements.get(&leader));
+        let lagging =
+            of_leader.and_then(|it| it.followers(key, state.leader_epoch, Instant::now()));
+        let is_there = |node| self.is_there(image, node);
+        ReportedIsr::of(state, is_there, lagging.unwrap_or_default())
+    }
+
+    /// Notes the announcement of a leader, which may be this node.
+    pub fn note_lagging(&self, lagging: Lagging) {
+        let partitions = lagging.partitions.into_iter();
+        let announcement = Announcement {
+            received: Instant::now(),
+            partitions: partitions
+                .map(|it| ((it.topic, it.partition), it))
+                .collect(),
+        };
+        self.lagging.send_modify(|all| {
+            all.insert(lagging.leader, announcement);
+            all.retain(|_, it| !it.partitions.is_empty() && it.received.elapsed() < VALID_FOR);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announcement_counts_in_its_epoch_for_a_limited_time() {
+        let key = (Uuid::nil(), 0);
+        let partition = LaggingPartition {
+            topic: key.0,
+            partition: key.1,
+            leader_epoch: 4,
+            followers: vec![2],
+        };
+        let received = Instant::now();
+        let announcement = Announcement {
+            received,
+            partitions: BTreeMap::from([(key, partition)]),
+        };
+        assert_eq!(announcement.followers(key, 4, received), Some(&[2][..]));
+        assert_eq!(announcement.followers((key.0, 1), 4, received), None);
+        assert_eq!(announcement.followers(key, 5, received), None);
+        assert_eq!(announcement.followers(key, 4, received + VALID_FOR), None);
+    }
+}

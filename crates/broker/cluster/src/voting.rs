@@ -1,0 +1,243 @@
+//! The controller collects votes for the partitions that have no leader and an unverified replica.
+//!
+//! A round sends one request to each node, and commits all its results as one metadata entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dlog_broker_node::partitions::{Partitions, state_in};
+use dlog_env::task::BoxFuture;
+use dlog_metadata::record::PartitionState;
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
+use dlog_metadata::{BrokerLife, MetadataImage};
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use super::message::votes::{NodeVotes, PartitionEpoch, VotingRound};
+use super::{Cluster, Command, PeerAnswer, PeerRequest, Purpose};
+
+const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two rounds doubles from the first value to the second while the metadata stays the same.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// An election waits this many times longer for an ISR member that has returned, but is still recovering its logs.
+const RECOVERY_WAIT_FACTOR: u32 = 10;
+
+/// Returns the partitions of this node, once it serves.
+pub(crate) type OwnPartitions = Box<dyn Fn() -> Option<Arc<Partitions>> + Send + Sync>;
+
+/// The partitions that need an election by votes, and have a running ISR member.
+fn open_elections(image: &MetadataImage) -> BTreeMap<PartitionEpoch, &PartitionState> {
+    let unverified = ReplicaFlags::of(image).replicas(Flag::Unverified);
+    let open = unverified.filter_map(|(_, key)| {
+        let (_, now) = state_in(image, key)?;
+        let is_open = now.leader.is_none() && now.isr.iter().any(|node| image.is_active(*node));
+        is_open.then_some((PartitionEpoch(key.0, key.1, now.leader_epoch), now))
+    });
+    open.collect()
+}
+
+/// The time for which an election waits for missing votes. `wait` is `dlog.election.wait.ms`.
+fn time_limit(
+    image: &MetadataImage,
+    now: &PartitionState,
+    responding: &BTreeSet<i32>,
+    wait: Duration,
+) -> Duration {
+    // A node that stops during its recovery keeps this state.
+    let is_recovering = |node: &i32| {
+        let life = image.broker(*node).map(|it| it.life);
+        life == Some(BrokerLife::Starting) && responding.contains(node)
+    };
+    if now.isr.iter().any(is_recovering) {
+        wait.saturating_mul(RECOVERY_WAIT_FACTOR)
+    } else {
+        wait
+    }
+}
+
+/// This controller, and the nodes that respond to it.
+fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
+    let answered = cluster.controller.answered().into_iter();
+    let recent = answered.filter(|(_, silence)| *silence < VOTE_TIMEOUT);
+    let others = recent.map(|(member, _)| member.node);
+    others.chain([cluster.identity.node_id]).collect()
+}
+
+/// A message for each node that elections are waiting for.
+pub fn describe_waits(image: &MetadataImage) -> Vec<String> {
+    let mut counts = BTreeMap::<i32, usize>::new();
+    for now in open_elections(image).values() {
+        for node in now.settled().filter(|node| !image.is_active(*node)) {
+            *counts.entry(node).or_default() += 1;
+        }
+    }
+    let describe = |(node, count): (i32, usize)| {
+        format!(
+            "{count} partition(s) are waiting for node {node} to compare logs after a crash. Start it; after dlog.election.wait.ms, an undamaged in-sync replica is enough"
+        )
+    };
+    counts.into_iter().map(describe).collect()
+}
+
+/// The votes of this node.
+pub fn vote(cluster: &Cluster, partitions: &Partitions, requested: &[PartitionEpoch]) -> NodeVotes {
+    let node = cluster.identity.node_id;
+    let vote = |it: &PartitionEpoch| {
+        let partition = partitions.by_key(it.key())?;
+        partition
+            .is_waiting_in(it.epoch())
+            .then(|| (*it, partition.vote()))
+    };
+    NodeVotes {
+        node,
+        registered: cluster.registration_of(node).unwrap_or(-1),
+        votes: requested.iter().filter_map(vote).collect(),
+    }
+}
+
+/// The times since which some conditions have held.
+struct Since<K>(BTreeMap<K, Instant>);
+
+impl<K: Ord> Since<K> {
+    /// Sets the conditions that hold now.
+    fn update(&mut self, keys: impl Iterator<Item = K>) {
+        let now = Instant::now();
+        let with_time = |key: K| {
+            let since = self.0.get(&key).copied().unwrap_or(now);
+            (key, since)
+        };
+        self.0 = keys.map(with_time).collect();
+    }
+
+    fn has_lasted(&self, key: &K, time: Duration) -> bool {
+        self.0.get(key).is_some_and(|since| since.elapsed() >= time)
+    }
+}
+
+/// Holds elections whenever this node is the controller. Every node measures the waits, so that they survive a change of controller.
+pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut metadata = cluster.controller.watch();
+        let (mut open_since, mut down_since) = (Since(BTreeMap::new()), Since(BTreeMap::new()));
+        let mut pause = MIN_PAUSE;
+        loop {
+            let image = metadata.borrow_and_update().image.clone();
+            let open = open_elections(&image);
+            open_since.update(open.keys().copied());
+            let down = image.brokers().filter(|it| !image.is_active(it.node_id));
+            down_since.update(down.map(|it| (it.node_id, it.epoch)));
+            if !open.is_empty() && cluster.controller.leads() {
+                let wait =
+                    Duration::from_millis(cluster.settings.now().integrity.dlog_election_wait_ms);
+                // `dlog cluster force-quorum` removes the lost nodes from the quorum.
+                let members: BTreeSet<_> = cluster
+                    .controller
+                    .members()
+                    .iter()
+                    .map(|(it, _)| it.node)
+                    .collect();
+                let long_down = down_since
+                    .0
+                    .keys()
+                    .filter(|it| down_since.has_lasted(it, wait) || !members.contains(&it.0));
+                let responding = responding_nodes(&cluster);
+                let with_timeout = |(partition, now): (&PartitionEpoch, &&PartitionState)| {
+                    let limit = time_limit(&image, now, &responding, wait);
+                    (*partition, open_since.has_lasted(partition, limit))
+                };
+                let round = VotingRound {
+                    partitions: open.iter().map(with_timeout).collect(),
+                    long_down: long_down.map(|(node, _)| *node).collect(),
+                    responses: collect_votes(&cluster, &own, &image, &open).await,
+                };
+                cluster.decide(&Command::ElectByVotes(round)).await;
+                log_timed_elections(&image, &cluster.image());
+            }
+            let changed = if open.is_empty() {
+                Ok(metadata.changed().await)
+            } else {
+                timeout(pause, metadata.changed()).await
+            };
+            pause = match changed {
+                Ok(Ok(())) => MIN_PAUSE,
+                Ok(Err(_)) => return,
+                Err(_) => (pause * 2).min(MAX_PAUSE),
+            };
+        }
+    })
+}
+
+async fn collect_votes(
+    cluster: &Cluster,
+    own: &OwnPartitions,
+    image: &MetadataImage,
+    open: &BTreeMap<PartitionEpoch, &PartitionState>,
+) -> Vec<NodeVotes> {
+    let mut requests = BTreeMap::<i32, Vec<PartitionEpoch>>::new();
+    for (partition, now) in open {
+        for node in now.replicas.iter().filter(|node| image.is_active(**node)) {
+            requests.entry(*node).or_default().push(*partition);
+        }
+    }
+    let responses = requests.into_iter().map(|(node, requested)| async move {
+        if node == cluster.identity.node_id {
+            return Some(vote(cluster, &*own()?, &requested));
+        }
+        let request = PeerRequest::Votes(requested);
+        match cluster
+            .ask_node(node, Purpose::Pages, &request, VOTE_TIMEOUT)
+            .await
+        {
+            Ok(PeerAnswer::Votes(votes)) => Some(votes),
+            _ => None,
+        }
+    });
+    join_all(responses).await.into_iter().flatten().collect()
+}
+
+fn log_timed_elections(before: &MetadataImage, after: &MetadataImage) {
+    let (known, mut counts) = (ReplicaFlags::of(before), BTreeMap::<i32, usize>::new());
+    for (node, key) in ReplicaFlags::of(after).replicas(Flag::MissedElection) {
+        if !known.has(Flag::MissedElection, node, key) {
+            *counts.entry(node).or_default() += 1;
+        }
+    }
+    for (node, partitions) in counts {
+        tracing::info!(
+            event = "timed_election",
+            node,
+            partitions,
+            "leaders were elected without the vote of node {node}: it will save any records that they lack"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_broker_testing::{apply, registered, serves};
+
+    use super::*;
+
+    #[test]
+    fn an_election_waits_longer_only_for_a_member_that_recovers_and_responds() {
+        let mut image = MetadataImage::default();
+        apply(
+            &mut image,
+            [registered(1, None), serves(1), registered(2, None)],
+        );
+        let limit_s = |isr: Vec<i32>, responding: &[i32]| {
+            let (now, responding) = (
+                PartitionState::new(isr),
+                responding.iter().copied().collect(),
+            );
+            time_limit(&image, &now, &responding, Duration::from_secs(30)).as_secs()
+        };
+        assert_eq!(limit_s(vec![1, 2], &[1, 2]), 300);
+        assert_eq!(limit_s(vec![1, 2], &[1]), 30);
+        assert_eq!(limit_s(vec![1, 3], &[1, 2]), 30);
+    }
+}

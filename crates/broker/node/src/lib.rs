@@ -1,0 +1,33 @@
+//! The lowest layer of the broker: what one node is and stores, without knowledge of other nodes or of clients.
+//!
+//! * [`NodeState`] contains the parts that all higher layers use: [`config`], [`settings`], [`identity`], the clocks and
+//!   [`metrics`].
+//! * [`partitions`] opens the local partitions, finds them without a lock, and holds the role of this node in each.
+//! * [`disk_space`], [`disk_watch`] and [`disk_faults`] watch the free space, the latency and the errors of the disk.
+//! * [`tiering`] contains the rules of tiered storage as pure functions. `dlog-broker-uploads` performs the I/O.
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+pub mod certificates;
+pub mod config;
+pub mod disk_faults;
+pub mod disk_space;
+pub mod disk_watch;
+pub mod error;
+pub mod expiry_clock;
+pub mod features;
+pub mod identity;
+pub mod loggers;
+pub mod metrics;
+pub mod mounted_credentials;
+pub mod partitions;
+pub mod request_id;
+pub mod run_history;
+pub mod settings;
+pub mod state;
+pub mod throttle;
+pub mod tiering;
+
+pub use state::NodeState;

@@ -1,0 +1,134 @@
+//! The state of this node that modules of all layers use: identity, settings, clocks, disk and metrics.
+//!
+//! [`HostState`](dlog_broker_hosting::HostState) adds the partitions and the cluster,
+//! [`CoordinatorState`](dlog_broker_coordinators::CoordinatorState) the coordinators, and
+//! [`BrokerState`](dlog_broker_context::BrokerState) the connections. Each of them dereferences to the one below it, so a
+//! function takes the lowest one that has what it needs.
+
+use std::sync::{Arc, mpsc};
+
+use arc_swap::Guard;
+use dlog_coordination::Time;
+use dlog_env::Random;
+use dlog_env::task::{BlockingTask, run_blocking};
+use dlog_storage::LogEnv;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::BrokerConfig;
+use crate::disk_space::DiskGuard;
+use crate::expiry_clock::{Bounds, ExpiryClock, Reading};
+use crate::identity::Identity;
+use crate::metrics::Metrics;
+use crate::settings::{CurrentSettings, Settings};
+
+/// Work for the upkeep thread.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UpkeepWork {
+    /// Folders of deleted topics were added: compute again when the next one is removed.
+    DeletionsChanged,
+    /// Check the free space of the disk at once.
+    CheckDisk {
+        /// Whether the level of the disk guard has risen.
+        rose: bool,
+    },
+    /// End the thread.
+    Stop,
+}
+
+/// The state of this node, without its partitions.
+pub struct NodeState {
+    /// The configuration at the start; [`NodeState::settings`] has the current values.
+    pub config: BrokerConfig,
+    /// The current settings; see [`NodeState::settings`].
+    pub current_settings: Arc<Settings>,
+    /// Identity of the data folder.
+    pub identity: Identity,
+    /// Disk, clock and threads of the logs.
+    pub env: LogEnv,
+    /// Source of unique ids.
+    pub random: Random,
+    /// The start of this process on the monotonic clock.
+    pub started: Instant,
+    /// The time for everything that is deleted by age; see [`NodeState::expiry_ms`].
+    pub expiry_clock: ExpiryClock,
+    /// The runtime for tasks that threads start.
+    pub runtime: Handle,
+    /// Keeps producers from filling the disk.
+    pub guard: DiskGuard,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// Wakes the upkeep thread.
+    pub upkeep: mpsc::Sender<UpkeepWork>,
+    /// Cancelled when the server begins to stop.
+    pub stopping: CancellationToken,
+}
+
+impl NodeState {
+    /// Id of this node.
+    pub fn node_id(&self) -> i32 {
+        self.identity.node_id
+    }
+
+    /// The current settings, each in a field of its name.
+    pub fn settings(&self) -> Guard<Arc<CurrentSettings>> {
+        self.current_settings.now()
+    }
+
+    /// The wall clock in Unix ms, for timestamps. It jumps when it is set.
+    pub fn now_ms(&self) -> i64 {
+        (self.env.clock)()
+    }
+
+    /// Milliseconds since the start of the server, for deadlines. Never goes back.
+    pub fn monotonic_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Both clocks at this moment.
+    pub fn clocks(&self) -> Reading {
+        Reading {
+            wall_ms: self.now_ms(),
+            monotonic_ms: self.monotonic_ms(),
+        }
+    }
+
+    /// The time to compute ages with, and the one to record: see [`crate::expiry_clock`].
+    pub fn time_bounds(&self) -> Bounds {
+        self.expiry_clock.bounds(self.clocks())
+    }
+
+    /// Unix time in ms, to decide what is too old and may be deleted. It ignores a jump of the wall clock for a while.
+    pub fn expiry_ms(&self) -> i64 {
+        self.time_bounds().earliest_ms
+    }
+
+    /// The clocks in the form that the state machines take.
+    pub fn time(&self) -> Time {
+        let now = self.clocks();
+        let bounds = self.expiry_clock.bounds(now);
+        Time {
+            monotonic_ms: now.monotonic_ms,
+            wall_ms: bounds.latest_ms,
+            expiry_ms: bounds.earliest_ms,
+        }
+    }
+
+    /// Runs work that may wait for a disk, off the threads that serve connections.
+    pub fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        dlog_env::spawn_blocking(&self.env.threads, work)
+    }
+
+    /// As [`Self::spawn_blocking`], for work off the path of a record: see [`dlog_env::task`].
+    pub fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> BlockingTask<T> {
+        run_blocking(&self.env.threads, work)
+    }
+}
