@@ -8,12 +8,12 @@ mod client;
 mod server;
 
 // `dlog` has no library. These modules are its own, so that the target checks the code that connects the ports to the logins.
-#[path = "../../../crates/cli/src/commands/cluster/authority.rs"]
+#[path = "../../../crates/cli/commands/src/commands/cluster/authority.rs"]
 #[expect(dead_code, reason = "the target renews no certificates")]
 mod authority;
-#[path = "../../../crates/cli/src/commands/serve/grpc.rs"]
+#[path = "../../../crates/cli/commands/src/commands/serve/grpc.rs"]
 mod grpc;
-#[path = "../../../crates/cli/src/commands/serve/http.rs"]
+#[path = "../../../crates/cli/commands/src/commands/serve/http.rs"]
 mod http;
 
 use std::sync::LazyLock;
