@@ -217,7 +217,7 @@ fn examples(root: &Path) -> Result<Vec<Block>> {
 /// # Errors
 /// When the file with the broker's table cannot be read, or has no rows.
 pub fn served(root: &Path) -> Result<Vec<Served>> {
-    let apis = served_apis(&read(&root.join("crates/broker/src/api/served.rs"))?);
+    let apis = served_apis(&read(&root.join("crates/broker/context/src/served.rs"))?);
     if apis.is_empty() {
         bail!("no API was found in served.rs: has its form changed?");
     }

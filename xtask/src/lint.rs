@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use dlog_test_clients::kubernetes;
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{api, checkers, deny, docs, doctests, features, layers, web};
+use crate::{api, checkers, deny, docs, doctests, features, restricted_names, web};
 
 /// Runs rustfmt and clippy.
 pub fn format_and_clippy(steps: &mut Steps) {
@@ -36,7 +36,7 @@ pub fn run(steps: &mut Steps) {
     steps.step("rustdoc and public APIs", api::check);
     steps.step("documents", docs::check);
     steps.step("built page", web::is_built);
-    steps.step("layers of the broker", layers::check);
+    steps.step("restricted names in the broker", restricted_names::check);
     steps.step("test files", no_test_is_forgotten);
     steps.step("examples in documentation", doctests::check);
     steps.step("features of xtask", features::check);

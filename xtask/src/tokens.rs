@@ -35,13 +35,6 @@ pub fn item_length(tokens: &[TokenTree]) -> usize {
     end.map_or(tokens.len(), |end| end + 1)
 }
 
-pub fn word(token: Option<&TokenTree>) -> Option<String> {
-    match token {
-        Some(TokenTree::Ident(name)) => Some(name.to_string()),
-        _ => None,
-    }
-}
-
 pub fn is_word(token: &TokenTree, expected: &str) -> bool {
     matches!(token, TokenTree::Ident(name) if name == expected)
 }

@@ -3,6 +3,8 @@
 //! Code that uses these paths must keep compiling, but rustdoc does not show them. *Never add a path here.* When an item moves or is
 //! renamed, change its `use` line. Other crates of this workspace import internals from the crates that define them.
 
+#![allow(missing_docs, reason = "rustdoc does not show these modules")]
+
 pub mod access {
     pub use dlog_broker_context::access::{
         CommitLines, Denial, Denials, DeniedRequests, PortClients, PortLogins, PortRights, Quotas,

@@ -35,7 +35,7 @@
 //! For a new release, write a folder with its samples, name it in `RELEASES`, and remove `newer`:
 //!
 //! ```sh
-//! DLOG_RELEASE=<name> cargo test -p dlog-metadata -p dlog-controller -p dlog-broker --lib released
+//! DLOG_RELEASE=<name> cargo test --workspace --lib released
 //! ```
 
 use std::collections::BTreeSet;

@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use public_api::tokens::Token;
-use rustdoc_types::{Crate, FORMAT_VERSION, Id, Item, ItemEnum, ItemKind};
+use rustdoc_types::{Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, ItemKind};
 
 use crate::docs::read;
+
+/// The prefix of the internal crates behind `dlog-broker`.
+const INTERNAL: &str = "dlog_broker_";
 
 /// An item in a crate of the workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,9 +54,18 @@ impl Index {
         Ok(Self(crates))
     }
 
-    /// `None` for an item that is private or hidden.
+    /// `None` for an item that is private or was removed by [`Self::remove_hidden`].
     pub fn item(&self, at: ItemRef<'_>) -> Option<&Item> {
         self.0[at.krate].json.index.get(&at.id)
+    }
+
+    /// Leaves only the items that the documentation shows.
+    pub fn remove_hidden(&mut self) {
+        let hidden = Attribute::Other("#[doc(hidden)]".to_owned());
+        for documented in self.0.values_mut() {
+            let items = &mut documented.json.index;
+            items.retain(|_, item| !item.attrs.contains(&hidden));
+        }
     }
 
     pub fn declaration(&self, at: ItemRef<'_>) -> Option<&str> {
@@ -63,7 +75,7 @@ impl Index {
             .map(String::as_str)
     }
 
-    /// Finds the definition of an id that a crate refers to. `None` if it is private or hidden.
+    /// Finds the definition of an id that a crate refers to. `None` if it is private.
     pub fn resolve<'a>(&'a self, at: ItemRef<'a>) -> Option<Target<'a>> {
         if self.item(at).is_some_and(|item| item.crate_id == 0) {
             return Some(Target::Workspace(at));
@@ -82,10 +94,10 @@ impl Index {
         Some(Target::Workspace(ItemRef { krate: name, id }))
     }
 
-    /// Each path by which a program can name a module or an item in a module.
+    /// Each path by which a program can name a module or an item in a module. Programs must not depend on internal crates.
     pub fn public_paths(&self) -> Vec<(String, Target<'_>)> {
         let mut paths = Vec::new();
-        for (krate, documented) in &self.0 {
+        for (krate, documented) in self.0.iter().filter(|(name, _)| !name.starts_with(INTERNAL)) {
             let id = documented.json.root;
             self.add_paths(krate, ItemRef { krate, id }, &mut paths);
         }

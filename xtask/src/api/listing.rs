@@ -82,7 +82,7 @@ fn collect_references(json: &Value, ids: &mut Vec<Id>) {
     }
 }
 
-/// The visible fields or variants of an item, and whether it has hidden ones.
+/// The public fields or variants of an item, and whether it has private ones.
 fn members(item: &Item) -> Option<(Vec<Id>, bool)> {
     let of_tuple = |fields: &[Option<Id>]| {
         (
@@ -194,7 +194,8 @@ impl<'a> Listing<'a> {
             return self.promise(path, "is a module");
         }
         self.add_declaration(path, item);
-        if let Some((members, has_hidden)) = members(item) {
+        if let Some((members, has_private)) = members(item) {
+            let has_hidden = has_private || self.find(&members).len() < members.len();
             if !has_hidden && !item.attrs.contains(&Attribute::NonExhaustive) {
                 let mut names: Vec<_> = self.find(&members).into_iter().map(name).collect();
                 // The order of variants gives their numbers.

@@ -3,6 +3,9 @@
 //! `tests/released/RELEASE/api` contains the [`listing`] of the libraries, with the types and [`dependencies`] that they expose.
 //! *A later version has each of its lines*, unless `exempt.txt` names the item. So the check compiles no old code, and needs no
 //! history of the repository.
+//!
+//! A released item may be hidden from rustdoc, but must remain. A new hidden item is no promise, and is never recorded. *The API of
+//! `dlog-broker` grows only by the items in `added.txt`*, because its internal crates must make many items public for each other.
 
 mod dependencies;
 mod index;
@@ -25,6 +28,8 @@ use index::Index;
 
 const LIBRARIES: [&str; 3] = ["dlog-storage", "dlog-client", "dlog-broker"];
 const EXEMPT: &str = "xtask/src/api/exempt.txt";
+const ADDED: &str = "xtask/src/api/added.txt";
+const FACADE: &str = "dlog_broker::";
 
 /// Options of `cargo xtask api`.
 #[derive(Clone, Debug, Args)]
@@ -45,7 +50,8 @@ pub fn run(root: &Path, options: &ApiOptions) -> Result<()> {
         "{} exists, and a release never changes",
         folder.display()
     );
-    let lines = current_api(root, &read(&root.join(EXEMPT))?)?;
+    let now = current_api(root, &read(&root.join(EXEMPT))?)?;
+    let lines = &now.documented | &(&released_api(root)? & &now.all);
     let mut files = BTreeMap::<&str, String>::new();
     for line in &lines {
         let krate = line.split([':', ' ']).next().unwrap_or(line);
@@ -60,16 +66,14 @@ pub fn run(root: &Path, options: &ApiOptions) -> Result<()> {
 
 /// Fails if a library breaks programs that were written for the last release, or if rustdoc warns about any crate.
 pub fn check(root: &Path) -> Result<()> {
-    let (exempt, mut released) = (read(&root.join(EXEMPT))?, BTreeSet::new());
-    for file in fs::read_dir(folder_of(root, LAST_RELEASE))? {
-        released.extend(read(&file?.path())?.lines().map(str::to_owned));
-    }
-    let now = current_api(root, &exempt)?;
-    let broken = broken_items(&released, &now, &exempt);
+    let (exempt, released) = (read(&root.join(EXEMPT))?, released_api(root)?);
+    let current = current_api(root, &exempt)?;
+    let now = &current.all;
+    let broken = broken_items(&released, now, &exempt);
     for item in &broken {
         println!("  {item}");
         for (word, lines) in [
-            ("was", released.difference(&now)),
+            ("was", released.difference(now)),
             ("now", now.difference(&released)),
         ] {
             for (_, promise) in lines
@@ -85,7 +89,20 @@ pub fn check(root: &Path) -> Result<()> {
         count == 0,
         "{count} item(s) break programs for release {LAST_RELEASE}: keep them, and add new ones. {EXEMPT} lists the exceptions"
     );
+    let added = added_items(&released, &current, FACADE, &read(&root.join(ADDED))?);
+    ensure!(
+        added.is_empty(),
+        "dlog-broker has new public items: make them private, or list them in {ADDED} if users need them: {added:#?}"
+    );
     Ok(())
+}
+
+fn released_api(root: &Path) -> Result<BTreeSet<String>> {
+    let mut lines = BTreeSet::new();
+    for file in fs::read_dir(folder_of(root, LAST_RELEASE))? {
+        lines.extend(read(&file?.path())?.lines().map(str::to_owned));
+    }
+    Ok(lines)
 }
 
 fn folder_of(root: &Path, release: &str) -> PathBuf {
@@ -113,8 +130,31 @@ fn broken_items<'a>(
     paths.filter(|path| !is_exempt(exempt, path)).collect()
 }
 
+/// The new paths below `prefix` that `accepted` does not cover: those that are documented, and hidden ones directly in a module.
+///
+/// Hidden types may gain members, because a method or field must be public for another internal crate to use it.
+fn added_items<'a>(released: &BTreeSet<String>, now: &'a Listings, prefix: &str, accepted: &str) -> BTreeSet<&'a str> {
+    let old: BTreeSet<_> = released.iter().map(|line| parts(line).0).collect();
+    let is_in_module = |line: &&String| {
+        let parent = parts(line).0.rsplit_once("::");
+        parent.is_some_and(|(parent, _)| now.all.contains(&format!("{parent} is a module")))
+    };
+    let lines = now.all.iter().filter(is_in_module).chain(&now.documented);
+    let paths = lines.map(|line| parts(line).0);
+    paths
+        .filter(|path| path.starts_with(prefix) && !old.contains(path) && !is_exempt(accepted, path))
+        .collect()
+}
+
+/// The lines of an API.
+struct Listings {
+    /// Includes the items that are hidden from rustdoc.
+    all: BTreeSet<String>,
+    documented: BTreeSet<String>,
+}
+
 /// Lists today's API of the libraries.
-fn current_api(root: &Path, exempt: &str) -> Result<BTreeSet<String>> {
+fn current_api(root: &Path, exempt: &str) -> Result<Listings> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
     let mut trees = Vec::new();
     for library in LIBRARIES {
@@ -140,11 +180,12 @@ fn current_api(root: &Path, exempt: &str) -> Result<BTreeSet<String>> {
             .join(format!("doc/{name}.json"))
             .into()
     };
-    let index = document(root, &Vec::from_iter(own.keys().map(json)))?;
+    let mut index = document(root, &Vec::from_iter(own.keys().map(json)))?;
 
+let list = |index: &Index| -> Result<BTreeSet<String>> {
     let mut lines = BTreeSet::new();
     for (library, tree) in LIBRARIES.map(crate_name).iter().zip(&trees) {
-        let api = listing::of_library(&index, library, exempt);
+        let api = listing::of_library(index, library, exempt);
         for (user, name) in api.dependencies {
             let direct = own[user]
                 .dependencies
@@ -159,13 +200,18 @@ fn current_api(root: &Path, exempt: &str) -> Result<BTreeSet<String>> {
         }
         lines.extend(api.lines);
     }
-    Ok(lines)
+Ok(lines)
+};
+let all = list(&index)?;
+index.remove_hidden();
+let documented = list(&index)?;
+Ok(Listings { all, documented })
 }
 
 /// Runs rustdoc on the workspace with warnings denied, and loads these files of its output.
 fn document(root: &Path, files: &[PathBuf]) -> Result<Index> {
     let rustdoc = root.join("xtask/src/api/rustdoc.sh").display().to_string();
-    let flags = "-D warnings -Z unstable-options --output-format json";
+    let flags = "-D warnings -Z unstable-options --output-format json --document-hidden-items";
     // With `--workspace`, the dependencies have the features of the lint's other steps, and are not checked again.
     cargo(
         root,

@@ -10,7 +10,8 @@ use super::*;
 /// Each line is `OLD => NEW`.
 const BREAKING: &str = "\
 pub fn f() {} => fn f() {}
-pub fn f() {} => #[doc(hidden)] pub fn f() {}
+#[doc(hidden)] pub fn f() {} => fn f() {}
+pub struct S { pub a: u8 } => pub struct S { pub a: u8, #[doc(hidden)] pub b: u8 }
 pub fn f(a: u8) {} => pub fn f(a: u16) {}
 pub fn f(a: fn(u8), b: u8) {} => pub fn f(a: fn(u8), b: u16) {}
 pub fn f(a: std::io::Error) {} => pub fn f(a: std::fmt::Error) {}
@@ -36,6 +37,7 @@ mod m { pub fn f() {} } pub use m::*; => mod m { pub fn g() {} } pub use m::*;
 pub use std::rc::Rc; => use std::rc::Rc;";
 
 const COMPATIBLE: &str = "\
+pub fn f() {} => #[doc(hidden)] pub fn f() {}
 pub fn f() {} => mod m { pub fn g() {} } pub use m::g as f;
 pub fn f(a: u8) {} => pub const fn f(b: u8) {} pub fn g() {}
 #[non_exhaustive] pub enum E { A } => pub enum E { A, B }
@@ -65,10 +67,10 @@ fn index_of(library: &str, dependency: &str) -> Index {
     fs::write(dir.path().join("dlog_y.rs"), dependency).unwrap();
     for (program, arguments) in [
         ("rustc", "dlog_y.rs --crate-type lib --emit metadata"),
-        ("rustdoc", "dlog_y.rs --output-format json"),
+        ("rustdoc", "dlog_y.rs --output-format json --document-hidden-items"),
         (
             "rustdoc",
-            "dlog_x.rs --output-format json --extern dlog_y=libdlog_y.rmeta",
+            "dlog_x.rs --output-format json --document-hidden-items --extern dlog_y=libdlog_y.rmeta",
         ),
     ] {
         let mut command = Command::new(program);
@@ -141,6 +143,25 @@ fn breaking_changes_are_refused() {
 #[test]
 fn compatible_changes_pass() {
     assert_eq!(refused(COMPATIBLE, in_library), [""; 0]);
+}
+
+#[test]
+fn new_items_are_refused_unless_they_are_accepted_or_members_of_hidden_types() {
+    let released = lines_of("pub struct Shown; pub mod m { pub struct S; }", "", "");
+    let mut index = index_of(
+        "pub struct Shown; impl Shown { pub fn new() {} #[doc(hidden)] pub fn hidden() {} }
+         pub fn accepted() {}
+         #[doc(hidden)] pub mod m { pub use dlog_y::*; }",
+        "pub struct S; impl S { pub fn new() {} } pub fn leaked() {}",
+    );
+    let all = listing::of_library(&index, "dlog_x", "").lines;
+    index.remove_hidden();
+    let documented = listing::of_library(&index, "dlog_x", "").lines;
+    let now = Listings { all, documented };
+    assert_eq!(
+        added_items(&released, &now, "dlog_x::", "dlog_x::accepted"),
+        ["dlog_x::Shown::new", "dlog_x::m::leaked"].into()
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The request handlers for metadata, groups and transactions.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod add_offsets_to_txn;

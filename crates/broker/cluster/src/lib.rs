@@ -26,6 +26,7 @@
 //!
 //! *When a client gets an answer, the node that it asked has the change in its metadata.*
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod audit;

@@ -1,5 +1,6 @@
 //! The state of a running broker.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod access;

@@ -9,6 +9,7 @@
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod compaction;

@@ -16,6 +16,7 @@
 //! 4. The end of the log is the only stored position.
 //! 5. Whatever the source describes is copied, or named by the status and the checks.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access;

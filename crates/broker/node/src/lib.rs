@@ -8,13 +8,16 @@
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod certificates;
+#[warn(missing_docs, reason = "dlog-broker exports it")]
 pub mod config;
 pub mod disk_faults;
 pub mod disk_space;
 pub mod disk_watch;
+#[warn(missing_docs, reason = "dlog-broker exports it")]
 pub mod error;
 pub mod expiry_clock;
 pub mod features;

@@ -1,5 +1,6 @@
 //! The connection loop, produce and fetch.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod dispatch;

@@ -27,6 +27,7 @@
 //!
 //! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied.*
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod attach;

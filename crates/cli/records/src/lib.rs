@@ -2,6 +2,8 @@
 //!
 //! This crate is internal to the binary.
 
+#![allow(missing_docs, reason = "an internal crate has no public API")]
+
 pub mod bench;
 pub mod consume;
 pub mod produce;

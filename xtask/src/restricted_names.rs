@@ -1,12 +1,18 @@
-//! Rules that the order of layers cannot express: names that some files of the broker must not use.
+//! Rules that the dependencies between crates cannot express: names that some files of the broker must not use.
 //!
 //! The rules ignore comments, strings and tests.
 
+use std::path::Path;
+
+use anyhow::{Result, ensure};
 use proc_macro2::TokenTree;
 
-use crate::tokens::{is_for_tests, item_length};
+use crate::docs::collect;
+use crate::tokens::{is_for_tests, item_length, tokens};
 
-/// Forbids names in some files. Files are given as prefixes of their paths in the broker's sources.
+const BROKER: &str = "crates/broker";
+
+/// Forbids names in some files. Files are given as prefixes of their paths below [`BROKER`].
 struct Rule {
     files: &'static str,
     except: &'static [&'static str],
@@ -14,11 +20,11 @@ struct Rule {
     advice: &'static str,
 }
 
-const RULES: [Rule; 7] = [
+const RULES: [Rule; 6] = [
     Rule {
-        files: "observe/",
+        files: "monitoring/",
         // The probe elects the leader of its own partition.
-        except: &["observe/probe.rs"],
+        except: &["monitoring/src/probe.rs"],
         names: &[
             "Command",
             "SecurityChange",
@@ -26,17 +32,11 @@ const RULES: [Rule; 7] = [
             "end_sessions",
             "submit",
         ],
-        advice: "make the changes of operators in `api::operator`",
-    },
-    Rule {
-        files: "state.rs",
-        except: &[],
-        names: &["produce"],
-        advice: "define the parts of the state in files that do not take the state",
+        advice: "make the changes of operators in `dlog-broker-admin-apis`",
     },
     Rule {
         files: "",
-        except: &["tiering/", "remote/", "cluster/tiering.rs"],
+        except: &["node/src/tiering/", "uploads/", "cluster/src/tiering_commands.rs"],
         names: &[
             "TIERING_VERSION",
             "TieringChange",
@@ -58,45 +58,45 @@ const RULES: [Rule; 7] = [
     Rule {
         files: "",
         // ListOffsets searches all its partitions on the disk first, and then in the store.
-        except: &["tiering/", "remote/", "api/list_offsets.rs"],
+        except: &["node/src/tiering/", "uploads/", "client-apis/src/list_offsets.rs"],
         names: &["has_offloaded", "offloaded_at", "youngest_offloaded"],
         advice: "use `Remote::offset_at` or `Remote::whole_log`",
     },
     Rule {
         files: "",
         except: &[
-            "remote/",
-            "api/fetch/read.rs",
-            "share/look.rs",
-            "share/read.rs",
+            "uploads/",
+            "hosting/src/reads/read.rs",
+            "coordinators/src/share/acquire_batches.rs",
+            "coordinators/src/share/read.rs",
         ],
         names: &["is_offloaded"],
-        advice: "read with `remote::read_records`",
+        advice: "read with `dlog_broker_uploads::read_records`",
     },
     Rule {
         files: "",
         except: &[
-            "tiering/",
-            "remote/",
+            "node/src/tiering/",
+            "uploads/",
             // These report or follow the local start.
-            "api/list_offsets.rs",
-            "partitions/partition.rs",
-            "replication/fetcher.rs",
+            "client-apis/src/list_offsets.rs",
+            "node/src/partitions/partition.rs",
+            "hosting/src/replication/fetcher.rs",
             // These limit work to the records on the disk.
-            "mirror/lane.rs",
-            "mirror/leader.rs",
-            "observe/verify.rs",
-            "share/load.rs",
-            "share/read.rs",
+            "mirror/src/lane.rs",
+            "mirror/src/leader.rs",
+            "monitoring/src/verify.rs",
+            "coordinators/src/share/load.rs",
+            "coordinators/src/share/read.rs",
         ],
         names: &["local_start_offset"],
         advice: "put the decision into `tiering`, or use `Remote::whole_log`",
     },
     Rule {
-        files: "tiering/",
+        files: "node/src/tiering/",
         except: &[],
         names: &["async", "tokio"],
-        advice: "put work that waits into `remote`",
+        advice: "put work that waits into `dlog-broker-uploads`",
     },
 ];
 
@@ -108,8 +108,26 @@ impl Rule {
     }
 }
 
+/// Fails if a source file of the broker uses a name that is restricted to other files.
+pub fn check(root: &Path) -> Result<()> {
+    let (directory, mut files, mut findings) = (root.join(BROKER), Vec::new(), Vec::new());
+    collect(&directory, "rs", &mut files)?;
+    files.sort();
+    for file in files {
+        let name = file.strip_prefix(&directory)?.to_string_lossy();
+        if !name.starts_with("tests/") && !name.ends_with("tests.rs") {
+            findings.extend(misplaced(&name, &tokens(&file)?));
+        }
+    }
+    for finding in &findings {
+        println!("  {BROKER}/{finding}");
+    }
+    ensure!(findings.is_empty(), "{} restricted names are misplaced", findings.len());
+    Ok(())
+}
+
 /// Returns a finding for each forbidden name among the tokens of a file.
-pub(super) fn misplaced(file: &str, mut tokens: &[TokenTree]) -> Vec<String> {
+fn misplaced(file: &str, mut tokens: &[TokenTree]) -> Vec<String> {
     let mut findings = Vec::new();
     while let Some((token, rest)) = tokens.split_first() {
         if is_for_tests(tokens) {
@@ -151,19 +169,18 @@ mod tests {
         for (source, wrong, right) in [
             (
                 "fn f() { cluster.submit(it); }",
-                "observe/admin.rs",
-                "api/operator.rs",
+                "monitoring/src/offline.rs",
+                "admin-apis/src/operator.rs",
             ),
-            ("use crate::api::{produce::Part};", "state.rs", "net/mod.rs"),
             (
                 "fn f() { g(topic.is_tiered()) }",
-                "topics/mod.rs",
-                "tiering/stale.rs",
+                "coordinators/src/topics.rs",
+                "node/src/tiering/stale.rs",
             ),
-            ("log.has_offloaded()", "view/timeline.rs", "remote/mod.rs"),
-            ("error.is_offloaded()", "share/part.rs", "remote/mod.rs"),
-            ("log.local_start_offset()", "host.rs", "tiering/offsets.rs"),
-            ("async fn f() {}", "tiering/stale.rs", "remote/stale.rs"),
+            ("log.has_offloaded()", "monitoring/src/view/timeline.rs", "uploads/src/lib.rs"),
+            ("error.is_offloaded()", "coordinators/src/share/partition.rs", "uploads/src/lib.rs"),
+            ("log.local_start_offset()", "hosting/src/state.rs", "node/src/tiering/offsets.rs"),
+            ("async fn f() {}", "node/src/tiering/stale.rs", "uploads/src/stale.rs"),
         ] {
             assert_eq!(count(wrong, source), 1, "{source}");
             assert_eq!(count(right, source), 0, "{source}");
@@ -173,7 +190,7 @@ mod tests {
     #[test]
     fn comments_and_tests_may_use_any_name() {
         let source = "/// is_tiered\nfn f() {} #[cfg(test)] mod tests { use is_tiered; }";
-        assert_eq!(count("host.rs", source), 0);
-        assert_eq!(count("host.rs", &format!("{source} use is_tiered;")), 1);
+        assert_eq!(count("hosting/src/state.rs", source), 0);
+        assert_eq!(count("hosting/src/state.rs", &format!("{source} use is_tiered;")), 1);
     }
 }
