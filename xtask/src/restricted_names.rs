@@ -36,7 +36,11 @@ const RULES: [Rule; 6] = [
     },
     Rule {
         files: "",
-        except: &["node/src/tiering/", "uploads/", "cluster/src/tiering_commands.rs"],
+        except: &[
+            "node/src/tiering/",
+            "uploads/",
+            "cluster/src/tiering_commands.rs",
+        ],
         names: &[
             "TIERING_VERSION",
             "TieringChange",
@@ -58,7 +62,11 @@ const RULES: [Rule; 6] = [
     Rule {
         files: "",
         // ListOffsets searches all its partitions on the disk first, and then in the store.
-        except: &["node/src/tiering/", "uploads/", "client-apis/src/list_offsets.rs"],
+        except: &[
+            "node/src/tiering/",
+            "uploads/",
+            "client-apis/src/list_offsets.rs",
+        ],
         names: &["has_offloaded", "offloaded_at", "youngest_offloaded"],
         advice: "use `Remote::offset_at` or `Remote::whole_log`",
     },
@@ -122,7 +130,11 @@ pub fn check(root: &Path) -> Result<()> {
     for finding in &findings {
         println!("  {BROKER}/{finding}");
     }
-    ensure!(findings.is_empty(), "{} restricted names are misplaced", findings.len());
+    ensure!(
+        findings.is_empty(),
+        "{} restricted names are misplaced",
+        findings.len()
+    );
     Ok(())
 }
 
@@ -177,10 +189,26 @@ mod tests {
                 "coordinators/src/topics.rs",
                 "node/src/tiering/stale.rs",
             ),
-            ("log.has_offloaded()", "monitoring/src/view/timeline.rs", "uploads/src/lib.rs"),
-            ("error.is_offloaded()", "coordinators/src/share/partition.rs", "uploads/src/lib.rs"),
-            ("log.local_start_offset()", "hosting/src/state.rs", "node/src/tiering/offsets.rs"),
-            ("async fn f() {}", "node/src/tiering/stale.rs", "uploads/src/stale.rs"),
+            (
+                "log.has_offloaded()",
+                "monitoring/src/view/timeline.rs",
+                "uploads/src/lib.rs",
+            ),
+            (
+                "error.is_offloaded()",
+                "coordinators/src/share/partition.rs",
+                "uploads/src/lib.rs",
+            ),
+            (
+                "log.local_start_offset()",
+                "hosting/src/state.rs",
+                "node/src/tiering/offsets.rs",
+            ),
+            (
+                "async fn f() {}",
+                "node/src/tiering/stale.rs",
+                "uploads/src/stale.rs",
+            ),
         ] {
             assert_eq!(count(wrong, source), 1, "{source}");
             assert_eq!(count(right, source), 0, "{source}");
@@ -191,6 +219,9 @@ mod tests {
     fn comments_and_tests_may_use_any_name() {
         let source = "/// is_tiered\nfn f() {} #[cfg(test)] mod tests { use is_tiered; }";
         assert_eq!(count("hosting/src/state.rs", source), 0);
-        assert_eq!(count("hosting/src/state.rs", &format!("{source} use is_tiered;")), 1);
+        assert_eq!(
+            count("hosting/src/state.rs", &format!("{source} use is_tiered;")),
+            1
+        );
     }
 }

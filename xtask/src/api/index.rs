@@ -97,7 +97,11 @@ impl Index {
     /// Each path by which a program can name a module or an item in a module. Programs must not depend on internal crates.
     pub fn public_paths(&self) -> Vec<(String, Target<'_>)> {
         let mut paths = Vec::new();
-        for (krate, documented) in self.0.iter().filter(|(name, _)| !name.starts_with(INTERNAL)) {
+        for (krate, documented) in self
+            .0
+            .iter()
+            .filter(|(name, _)| !name.starts_with(INTERNAL))
+        {
             let id = documented.json.root;
             self.add_paths(krate, ItemRef { krate, id }, &mut paths);
         }

@@ -133,7 +133,12 @@ fn broken_items<'a>(
 /// The new paths below `prefix` that `accepted` does not cover: those that are documented, and hidden ones directly in a module.
 ///
 /// Hidden types may gain members, because a method or field must be public for another internal crate to use it.
-fn added_items<'a>(released: &BTreeSet<String>, now: &'a Listings, prefix: &str, accepted: &str) -> BTreeSet<&'a str> {
+fn added_items<'a>(
+    released: &BTreeSet<String>,
+    now: &'a Listings,
+    prefix: &str,
+    accepted: &str,
+) -> BTreeSet<&'a str> {
     let old: BTreeSet<_> = released.iter().map(|line| parts(line).0).collect();
     let is_in_module = |line: &&String| {
         let parent = parts(line).0.rsplit_once("::");
@@ -142,7 +147,9 @@ fn added_items<'a>(released: &BTreeSet<String>, now: &'a Listings, prefix: &str,
     let lines = now.all.iter().filter(is_in_module).chain(&now.documented);
     let paths = lines.map(|line| parts(line).0);
     paths
-        .filter(|path| path.starts_with(prefix) && !old.contains(path) && !is_exempt(accepted, path))
+        .filter(|path| {
+            path.starts_with(prefix) && !old.contains(path) && !is_exempt(accepted, path)
+        })
         .collect()
 }
 
@@ -182,30 +189,30 @@ fn current_api(root: &Path, exempt: &str) -> Result<Listings> {
     };
     let mut index = document(root, &Vec::from_iter(own.keys().map(json)))?;
 
-let list = |index: &Index| -> Result<BTreeSet<String>> {
-    let mut lines = BTreeSet::new();
-    for (library, tree) in LIBRARIES.map(crate_name).iter().zip(&trees) {
-        let api = listing::of_library(index, library, exempt);
-        for (user, name) in api.dependencies {
-            let direct = own[user]
-                .dependencies
-                .iter()
-                .find(|it| crate_name(&it.name) == name);
-            lines.extend(dependencies::promises(
-                library,
-                name,
-                direct.map(|it| &it.req),
-                tree,
-            )?);
+    let list = |index: &Index| -> Result<BTreeSet<String>> {
+        let mut lines = BTreeSet::new();
+        for (library, tree) in LIBRARIES.map(crate_name).iter().zip(&trees) {
+            let api = listing::of_library(index, library, exempt);
+            for (user, name) in api.dependencies {
+                let direct = own[user]
+                    .dependencies
+                    .iter()
+                    .find(|it| crate_name(&it.name) == name);
+                lines.extend(dependencies::promises(
+                    library,
+                    name,
+                    direct.map(|it| &it.req),
+                    tree,
+                )?);
+            }
+            lines.extend(api.lines);
         }
-        lines.extend(api.lines);
-    }
-Ok(lines)
-};
-let all = list(&index)?;
-index.remove_hidden();
-let documented = list(&index)?;
-Ok(Listings { all, documented })
+        Ok(lines)
+    };
+    let all = list(&index)?;
+    index.remove_hidden();
+    let documented = list(&index)?;
+    Ok(Listings { all, documented })
 }
 
 /// Runs rustdoc on the workspace with warnings denied, and loads these files of its output.

@@ -67,7 +67,10 @@ fn index_of(library: &str, dependency: &str) -> Index {
     fs::write(dir.path().join("dlog_y.rs"), dependency).unwrap();
     for (program, arguments) in [
         ("rustc", "dlog_y.rs --crate-type lib --emit metadata"),
-        ("rustdoc", "dlog_y.rs --output-format json --document-hidden-items"),
+        (
+            "rustdoc",
+            "dlog_y.rs --output-format json --document-hidden-items",
+        ),
         (
             "rustdoc",
             "dlog_x.rs --output-format json --document-hidden-items --extern dlog_y=libdlog_y.rmeta",

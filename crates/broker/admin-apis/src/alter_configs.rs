@@ -1,53 +1,35 @@
 //! AlterConfigs (key 33): replaces all settings of a resource (KIP-133; superseded by
 //! IncrementalAlterConfigs, but old tools send it).
 
-use dlog_broker_client_apis::message_parts::text;
+use dlog_broker_client_apis::message_parts::outcome;
 use dlog_broker_context::Context;
 use dlog_broker_coordinators::topics::TopicError;
-use dlog_security::acl::Operation;
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::configs::{check, check_named_once, dead_letters, null_value, once_each, resource};
+use super::configs::{alter_each, apply, check_named_once, null_value, resource};
 
 const DELETION_PROTECTION: &str = "dlog.deletion.protection";
 
 /// Answers AlterConfigs.
 pub async fn handle(ctx: &Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let AlterConfigsRequest {
-        resources,
-        validate_only,
-        ..
-    } = request;
     let named = |asked: &AlterConfigsResource| (asked.resource_type, asked.resource_name.clone());
-    let rights = ctx.rights();
-    let mut responses = Vec::with_capacity(resources.len());
-    for (asked, allowed) in once_each(&resources, named) {
-        let (kind, name) = named(asked);
-        let allowed = allowed.and_then(|()| check(&rights, Operation::AlterConfigs, kind, &name));
-        let changed = match allowed {
-            Ok(()) => replace(ctx, asked, validate_only).await,
-            refused => refused,
-        };
-        responses.push(answer(asked, changed));
-    }
-    AlterConfigsResponse::default().with_responses(responses)
-}
-
-fn answer(
-    asked: &AlterConfigsResource,
-    changed: Result<(), TopicError>,
-) -> AlterConfigsResourceResponse {
-    let answer = AlterConfigsResourceResponse::default()
-        .with_resource_type(asked.resource_type)
-        .with_resource_name(asked.resource_name.clone());
-    match changed {
-        Ok(()) => answer.with_error_message(None),
-        Err(error) => answer
-            .with_error_code(error.code.code())
-            .with_error_message(Some(text(&error.message))),
-    }
+    let change = |asked| replace(ctx, asked, request.validate_only);
+    let results = alter_each(ctx, &request.resources, named, change).await;
+    let responses = request
+        .resources
+        .iter()
+        .zip(results)
+        .map(|(asked, result)| {
+            let (code, message) = outcome(result);
+            AlterConfigsResourceResponse::default()
+                .with_resource_type(asked.resource_type)
+                .with_resource_name(asked.resource_name.clone())
+                .with_error_code(code)
+                .with_error_message(message)
+        });
+    AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
 async fn replace(
@@ -71,8 +53,5 @@ async fn replace(
         let value = value.ok_or_else(|| null_value(&config.name))?;
         changes.push((config.name.to_string(), Some(value.to_string())));
     }
-    dead_letters::sign(ctx, &resource, &mut changes).await?;
-    state
-        .change_configs(&resource, &changes, validate_only)
-        .await
+    apply(ctx, &resource, changes, validate_only).await
 }

@@ -6,8 +6,8 @@ pub(super) mod in_force;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::Rights;
+use dlog_broker_context::{BrokerState, Context};
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_broker_node::loggers::Loggers;
 use dlog_metadata::ConfigResource;
@@ -103,8 +103,45 @@ pub fn loggers(state: &BrokerState, name: &str) -> Result<Option<Arc<dyn Loggers
     }
 }
 
+/// Calls `change` for each resource that the request names only once and that the caller may alter. Returns one result for each
+/// resource, in the order of the request.
+pub async fn alter_each<'a, T, F>(
+    ctx: &Context,
+    resources: &'a [T],
+    named: impl Fn(&T) -> (i8, StrBytes),
+    change: impl Fn(&'a T) -> F,
+) -> Vec<Result<(), TopicError>>
+where
+    F: Future<Output = Result<(), TopicError>>,
+{
+    let rights = ctx.rights();
+    let mut results = Vec::with_capacity(resources.len());
+    for (asked, is_once) in once_each(resources, &named) {
+        let (kind, name) = named(asked);
+        let allowed = is_once.and_then(|()| check(&rights, Operation::AlterConfigs, kind, &name));
+        results.push(match allowed {
+            Ok(()) => change(asked).await,
+            refused => refused,
+        });
+    }
+    results
+}
+
+/// Sets or removes settings of a resource.
+pub async fn apply(
+    ctx: &Context,
+    resource: &ConfigResource,
+    mut changes: Vec<(String, Option<String>)>,
+    validate_only: bool,
+) -> Result<(), TopicError> {
+    dead_letters::sign(ctx, resource, &mut changes).await?;
+    ctx.state
+        .change_configs(resource, &changes, validate_only)
+        .await
+}
+
 /// The resources of a request in order, each with the error that it gets because the request names it more than once.
-pub fn once_each<T>(
+fn once_each<T>(
     resources: &[T],
     named: impl Fn(&T) -> (i8, StrBytes),
 ) -> Vec<(&T, Result<(), TopicError>)> {

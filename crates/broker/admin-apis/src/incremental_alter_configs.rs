@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs (key 44): sets, removes, appends to and subtracts from settings (KIP-339).
 
-use dlog_broker_client_apis::message_parts::text;
+use dlog_broker_client_apis::message_parts::outcome;
 use dlog_broker_cluster::audit::Subject;
 use dlog_broker_context::{BrokerState, Context};
 use dlog_broker_coordinators::topics::TopicError;
@@ -8,7 +8,6 @@ use dlog_broker_node::loggers::{LEVELS, ROOT};
 use dlog_metadata::configs::group::GroupSettings;
 use dlog_metadata::configs::{self, ConfigKind, ConfigSource, split_list};
 use dlog_metadata::{ConfigResource, MetadataImage};
-use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -17,7 +16,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::configs::{
-    BROKER_LOGGER, check, check_named_once, dead_letters, loggers, null_value, once_each, resource,
+    BROKER_LOGGER, alter_each, apply, check_named_once, loggers, null_value, resource,
 };
 
 const SET: i8 = 0;
@@ -30,39 +29,22 @@ pub async fn handle(
     ctx: &Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let IncrementalAlterConfigsRequest {
-        resources,
-        validate_only,
-        ..
-    } = request;
     let named = |asked: &AlterConfigsResource| (asked.resource_type, asked.resource_name.clone());
-    let rights = ctx.rights();
-    let mut responses = Vec::with_capacity(resources.len());
-    for (asked, allowed) in once_each(&resources, named) {
-        let (kind, name) = named(asked);
-        let allowed = allowed.and_then(|()| check(&rights, Operation::AlterConfigs, kind, &name));
-        let changed = match allowed {
-            Ok(()) => alter(ctx, asked, validate_only).await,
-            refused => refused,
-        };
-        responses.push(answer(asked, changed));
-    }
-    IncrementalAlterConfigsResponse::default().with_responses(responses)
-}
-
-fn answer(
-    asked: &AlterConfigsResource,
-    changed: Result<(), TopicError>,
-) -> AlterConfigsResourceResponse {
-    let answer = AlterConfigsResourceResponse::default()
-        .with_resource_type(asked.resource_type)
-        .with_resource_name(asked.resource_name.clone());
-    match changed {
-        Ok(()) => answer.with_error_message(None),
-        Err(error) => answer
-            .with_error_code(error.code.code())
-            .with_error_message(Some(text(&error.message))),
-    }
+    let change = |asked| alter(ctx, asked, request.validate_only);
+    let results = alter_each(ctx, &request.resources, named, change).await;
+    let responses = request
+        .resources
+        .iter()
+        .zip(results)
+        .map(|(asked, result)| {
+            let (code, message) = outcome(result);
+            AlterConfigsResourceResponse::default()
+                .with_resource_type(asked.resource_type)
+                .with_resource_name(asked.resource_name.clone())
+                .with_error_code(code)
+                .with_error_message(message)
+        });
+    IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
 async fn alter(
@@ -84,10 +66,7 @@ async fn alter(
             new_value(state, &image, &resource, config)?,
         ));
     }
-    dead_letters::sign(ctx, &resource, &mut changes).await?;
-    state
-        .change_configs(&resource, &changes, validate_only)
-        .await
+    apply(ctx, &resource, changes, validate_only).await
 }
 
 /// Changes levels of loggers: all of them, or none.

@@ -1,8 +1,8 @@
 //! OffsetDelete (key 47): committed offsets of topics that the group does not read (KIP-496).
 
 use dlog_broker_client_apis::message_parts::text;
-use dlog_broker_client_apis::offsets_of_groups::open_partitions;
 use dlog_broker_client_apis::permission::check_group;
+use dlog_broker_client_apis::permission::open_partitions;
 use dlog_broker_cluster::audit::Subject;
 use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;

@@ -4,6 +4,7 @@ use dlog_broker_context::access::Rights;
 use dlog_groups::GroupError;
 use dlog_security::acl::{Operation, Resource};
 use dlog_transactions::TransactionError;
+use kafka_protocol::ResponseError;
 
 /// Checks that the caller may do an operation on a group.
 pub fn check_group(
@@ -51,4 +52,14 @@ pub(super) fn check_offsets_in_transaction(
     check_transactional_id(rights, Operation::Write, transactional_id)
         .map_err(TransactionError::code)?;
     check_group(rights, Operation::Read, group_id).map_err(GroupError::code)
+}
+
+/// The number of partitions of a topic whose offsets the caller may change, and the error for all others.
+pub fn open_partitions(rights: &Rights<'_>, topic: &str) -> (usize, ResponseError) {
+    if !rights.may(Operation::Read, Resource::topic(topic)) {
+        return (0, ResponseError::TopicAuthorizationFailed);
+    }
+    let known = rights.image().topic(topic);
+    let count = known.map_or(0, |known| known.partitions.len());
+    (count, ResponseError::UnknownTopicOrPartition)
 }

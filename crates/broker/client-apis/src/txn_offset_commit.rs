@@ -7,27 +7,17 @@
 use std::sync::Arc;
 
 use dlog_broker_context::Context;
-use dlog_broker_context::access::Rights;
 use dlog_broker_context::reply::Outcome;
 use dlog_broker_coordinators::groups::{self, OFFSETS_TOPIC, Shard};
 use dlog_broker_coordinators::transactions::{self, Membership};
-use dlog_groups::{
-    CommitPartition, CommitTopic, Effect, GroupError, OffsetCommit, Producer, Reply, TopicResult,
-};
+use dlog_groups::{CommitTopic, Effect, GroupError, OffsetCommit, Producer, Reply, TopicResult};
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 use dlog_storage::VerificationGuard;
 use dlog_transactions::TopicPartition;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
-use kafka_protocol::messages::txn_offset_commit_response::{
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
-use kafka_protocol::messages::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use uuid::Uuid;
+use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::offsets_of_groups::{Codes, TopicsById};
+use super::commit_request::{Committer, refuse_all};
 use super::permission::check_offsets_in_transaction;
-use crate::message_parts::text;
 
 /// Clients understand the error TRANSACTION_ABORTABLE from this version on (KIP-890).
 const ABORTABLE: i16 = 4;
@@ -42,93 +32,34 @@ const TOPIC_IDS: i16 = 6;
 /// [`ProtocolError`] for a malformed request.
 pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolError> {
     let has_ids = raw.version >= TOPIC_IDS;
-    let (request, ids) = match has_ids {
+    let (mut request, ids) = match has_ids {
         true => newer::txn_offset_commit_request(raw)?,
         false => (raw.decode()?, Vec::new()),
     };
     let rights = ctx.rights();
+    let topics = std::mem::take(&mut request.topics);
     let (id, group_id) = (&request.transactional_id, &request.group_id);
-    let response = match check_offsets_in_transaction(&rights, id, group_id) {
-        Ok(()) if has_ids => answer_by_id(ctx, &rights, request, &ids).await,
-        Ok(()) => answer(ctx, &rights, &request).await,
-        Err(code) => {
-            let topics = request.topics.iter().map(|topic| result(topic, |_| code));
-            TxnOffsetCommitResponse::default().with_topics(topics.collect())
+    let topics = match check_offsets_in_transaction(&rights, id, group_id) {
+        Ok(()) => {
+            let committer = Committer {
+                ctx,
+                rights: &rights,
+                group_id,
+                generation_id: request.generation_id,
+            };
+            let store = |topics| commit(ctx, &request, topics);
+            committer
+                .commit(topics, has_ids.then_some(&ids), store)
+                .await
         }
+        Err(code) => refuse_all(&topics, code),
     };
+    let response = TxnOffsetCommitResponse::default().with_topics(topics);
     let reply = match has_ids {
         true => newer::txn_offset_commit_reply(raw, &response, &ids),
         false => raw.reply(&response),
     };
     Ok(reply?.into())
-}
-
-/// Looks up the names of topics that are given by id. An unknown id gets its error here, at its place in the
-/// answer.
-async fn answer_by_id(
-    ctx: &Context,
-    rights: &Rights<'_>,
-    mut request: TxnOffsetCommitRequest,
-    ids: &[Uuid],
-) -> TxnOffsetCommitResponse {
-    let rename =
-        |topic: &mut TxnOffsetCommitRequestTopic, name: &str| topic.name = TopicName(text(name));
-    let unknown = |topic: &TxnOffsetCommitRequestTopic| {
-        result(topic, |_| ResponseError::UnknownTopicId.code())
-    };
-    let topics = std::mem::take(&mut request.topics);
-    let mut named = TopicsById::new(rights.image(), topics, ids, rename, unknown);
-    request.topics = std::mem::take(&mut named.known);
-    let answered = answer(ctx, rights, &request).await.topics;
-    TxnOffsetCommitResponse::default().with_topics(named.answers(answered))
-}
-
-async fn answer(
-    ctx: &Context,
-    rights: &Rights<'_>,
-    request: &TxnOffsetCommitRequest,
-) -> TxnOffsetCommitResponse {
-    let mut codes = Codes::default();
-    let topics = request.topics.iter().map(|topic| {
-        let asked = topic.partitions.iter().map(|partition| CommitPartition {
-            partition: partition.partition_index,
-            offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
-            metadata: partition
-                .committed_metadata
-                .as_deref()
-                .unwrap_or_default()
-                .to_owned(),
-        });
-        codes.known_partitions(rights, &topic.name, asked)
-    });
-    let topics: Vec<CommitTopic> = topics.collect();
-    let nothing_left = topics.iter().all(|topic| topic.partitions.is_empty());
-    let committed = if nothing_left {
-        Ok(Vec::new())
-    } else {
-        commit(ctx, request, topics).await
-    };
-    codes.take_in(committed);
-    if request.generation_id < 0 {
-        let offsets = request.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| {
-                let code = codes.of(&topic.name, it.partition_index);
-                (
-                    topic.name.as_str(),
-                    it.partition_index,
-                    it.committed_offset,
-                    code,
-                )
-            })
-        });
-        ctx.audit_commit(&request.group_id, offsets);
-    }
-    let answers = request
-        .topics
-        .iter()
-        .map(|topic| result(topic, |index| codes.of(&topic.name, index)));
-    TxnOffsetCommitResponse::default().with_topics(answers.collect())
 }
 
 /// An error applies to all partitions.
@@ -137,6 +68,9 @@ async fn commit(
     request: &TxnOffsetCommitRequest,
     topics: Vec<CommitTopic>,
 ) -> Result<Vec<TopicResult>, i16> {
+    if topics.iter().all(|topic| topic.partitions.is_empty()) {
+        return Ok(Vec::new());
+    }
     if request.group_id.is_empty() {
         return Err(GroupError::InvalidGroupId.code());
     }
@@ -229,18 +163,4 @@ fn refused(commit: &OffsetCommit, error: GroupError) -> Vec<TopicResult> {
             .collect(),
     });
     topics.collect()
-}
-
-fn result(
-    topic: &TxnOffsetCommitRequestTopic,
-    code: impl Fn(i32) -> i16,
-) -> TxnOffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| {
-        TxnOffsetCommitResponsePartition::default()
-            .with_partition_index(partition.partition_index)
-            .with_error_code(code(partition.partition_index))
-    });
-    TxnOffsetCommitResponseTopic::default()
-        .with_name(topic.name.clone())
-        .with_partitions(partitions.collect())
 }

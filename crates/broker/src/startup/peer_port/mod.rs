@@ -29,7 +29,6 @@ use dlog_controller::StoredMetadata;
 use dlog_env::task::BoxFuture;
 use dlog_protocol::frame::PREFIX_BYTES;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use tokio::io::AsyncReadExt;
 use tokio::sync::SetOnce;
 use uuid::Uuid;
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use dlog_broker_cluster::status::{Named, NodeStatus, Status};
 use dlog_broker_context::operator_messages::{Question, Reply};
