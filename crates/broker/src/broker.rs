@@ -227,6 +227,7 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Broker::start_in`].
+    #[doc(hidden)]
     pub async fn start_watched(
         config: BrokerConfig,
         watch: impl FnOnce(&Metrics, Option<TlsServer>),
@@ -238,6 +239,7 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Self::start_in`].
+    #[doc(hidden)]
     pub async fn start_watched_on(
         disk: Arc<dyn Disk>,
         config: BrokerConfig,
@@ -250,6 +252,7 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Self::start_in`]; also when a topic or a user is refused.
+    #[doc(hidden)]
     pub async fn start_with_preset(
         disk: Arc<dyn Disk>,
         config: BrokerConfig,
@@ -418,11 +421,13 @@ impl Broker {
     }
 
     /// The network for clients inside this process that act for others, and the address of this node in it.
+    #[doc(hidden)]
     pub fn inside(&self) -> Option<&(Net, String)> {
         self.inside.as_ref()
     }
 
     /// How the gRPC or HTTP port reaches the cluster, with this client id. `None` without a listener for clients.
+    #[doc(hidden)]
     pub fn port_clients(&self, client_id: &str) -> Option<PortClients> {
         let kafka = from_here(self.addresses.first()?.1).to_string();
         let (node, inside) = (self.state.node_id(), self.inside.clone()?);
@@ -435,6 +440,7 @@ impl Broker {
     }
 
     /// The state that all connections share. The console reads from it.
+    #[doc(hidden)]
     pub fn state(&self) -> &Arc<BrokerState> {
         &self.state
     }

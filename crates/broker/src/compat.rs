@@ -273,9 +273,10 @@ pub mod api {
 }
 
 pub mod backup {
+    pub use dlog_broker_backup_tasks::compat::{FurtherStoreResult, FurtherStoreTask};
     pub use dlog_broker_backup_tasks::{
-        Backups, CopiesStatus, FurtherStoreResult, FurtherStoreTask, MendRequest, RestoreRequest,
-        Restoring, RestoringTopic, StoreResult, StoreTask,
+        Backups, CopiesStatus, MendRequest, RestoreRequest, Restoring, RestoringTopic, StoreResult,
+        StoreTask,
     };
 }
 
@@ -452,9 +453,8 @@ pub mod node {
 pub mod observe {
 
     pub mod admin {
-        pub use dlog_broker_context::operator_messages::{
-            AclCheck, FurtherQuestion, FurtherReply, KEY, Question, Reply,
-        };
+        pub use dlog_broker_context::compat::{FurtherQuestion, FurtherReply};
+        pub use dlog_broker_context::operator_messages::{AclCheck, KEY, Question, Reply};
     }
 
     pub mod in_sync {

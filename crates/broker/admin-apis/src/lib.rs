@@ -1,5 +1,10 @@
-//! One file per API. A handler is `async fn handle(ctx: &Context, request: XRequest) -> XResponse`:
-//! errors go into the response, nothing blocks (see [`Context::blocking`]).
+//! The handlers of the requests that administration tools send: topics, settings, ACLs, quotas, reassignments and descriptions of
+//! groups. `operator` handles the JSON API of the `dlog` commands.
+//!
+//! Each API has one module, and [`Handlers`] selects it. The handlers follow the rules of [`dlog_broker_client_apis`]. No record passes
+//! through this crate, so the `release` profile does not optimise it.
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

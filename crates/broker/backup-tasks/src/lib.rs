@@ -1,15 +1,17 @@
-//! Backups, the controller's work in the store, and the tasks of operators there.
+//! Runs backups and the other tasks that involve the whole cluster's data in object storage (the *store*).
 //!
-//! * `make`: the steps of a backup, on the node that was asked for it; `steps`: the part of each node in them.
-//! * `duties`: the controller writes the metadata, makes automatic backups, and cleans the store.
-//! * `tasks`: the requests of `dlog remote`, `dlog backup` and `dlog topic restore`; `status`: the state of all nodes; `audit`: their lines
-//!   in the audit log; `tiered`: those of them for tiered topics.
+//! * `make` runs the steps of a backup on the node that received the request, and `steps` is each node's part in them.
+//! * `duties` runs on the controller: it uploads the metadata, makes automatic backups, and deletes unused objects.
+//! * `tasks` handles `dlog remote`, `dlog backup` and `dlog topic restore`, with `status`, `tiered` and `audit`.
 //!
-//! [`dlog_broker_uploads`] copies the records. A backup only names their copies.
+//! A backup only refers to objects that [`dlog_broker_uploads`] has uploaded. [`dlog_backup`] defines its format.
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod audit;
+pub mod compat;
 mod duties;
 mod make;
 mod status;
@@ -34,9 +36,7 @@ pub use self::status::{CopiesStatus, RestoringTopic};
 pub use self::steps::answer_node;
 pub use self::tasks::work_on;
 pub use self::tasks::work_on_further;
-pub use self::tasks::{
-    FurtherStoreResult, FurtherStoreTask, RestoreRequest, Restoring, StoreResult, StoreTask,
-};
+pub use self::tasks::{RestoreRequest, Restoring, StoreResult, StoreTask};
 pub use self::tiered::MendRequest;
 
 /// The backups of the cluster, as far as this node takes part.

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_backup::deleted::{self, DeletedTopic};
+use dlog_backup::deleted;
 use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
 use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
@@ -30,6 +30,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
+use super::compat::{FurtherStoreResult, FurtherStoreTask};
 use super::status::{CopiesStatus, status, tail_ends};
 use super::tiered::{self, MendRequest};
 use super::{Backups, ask_all, audit, make, session};
@@ -67,15 +68,6 @@ pub enum StoreTask {
     Mend(MendRequest),
     /// Return the offsets of the tiered topic with this id, which the metadata do not know. With `true`, also mark it as deleted.
     UnknownTopic(Uuid, bool),
-}
-
-/// A task that [`StoreTask`] lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum FurtherStoreTask {
-    /// List the deleted topics with this name, or all.
-    DeletedTopics(Option<String>),
 }
 
 /// The choices for the restore of a topic.
@@ -119,15 +111,6 @@ pub enum StoreResult {
     UnknownTopic(String, Vec<(i32, Range<i64>)>),
 }
 
-/// The result of a [`FurtherStoreTask`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum FurtherStoreResult {
-    /// Of `DeletedTopics`.
-    DeletedTopics(Vec<DeletedTopic>),
-}
-
 /// A restore that has begun.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoring {
@@ -157,15 +140,6 @@ impl StoreTask {
             | Self::RestoreTopic(_)
             | Self::Mend(_)
             | Self::UnknownTopic(..) => Operation::Alter,
-        }
-    }
-}
-
-impl FurtherStoreTask {
-    /// The operation on the cluster that the task needs.
-    pub fn operation(&self) -> Operation {
-        match self {
-            Self::DeletedTopics(_) => Operation::Alter,
         }
     }
 }

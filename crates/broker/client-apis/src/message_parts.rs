@@ -1,4 +1,4 @@
-//! Helpers for the parts that many requests and responses have.
+//! Helpers for the fields that many requests and responses contain.
 
 use std::collections::HashMap;
 

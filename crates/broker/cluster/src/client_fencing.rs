@@ -1,7 +1,7 @@
-//! Sends clients away from a node that cannot learn that it has lost its partitions.
+//! Disconnects the clients of a node that may have lost its partitions but cannot receive the metadata that would say so.
 //!
-//! Kafka's clients wait 30 s or longer for an answer. When a connection ends, they ask another node for the metadata at once.
-//! `net::outdated` decides which requests of new connections the node still answers.
+//! Kafka's clients wait 30 s or longer for a response. When a connection ends, they ask another node for the metadata at once.
+//! `net::outdated` in `dlog-broker-records` decides which requests of new connections the node still handles.
 //!
 //! *No method waits for a disk or for a worker. The gate reaches sockets through weak references, never by their numbers.*
 

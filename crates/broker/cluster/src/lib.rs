@@ -1,30 +1,19 @@
-//! The cluster as this node sees it: the metadata, requests to the controller, and the other nodes.
+//! The cluster as one node sees it: the metadata, requests to the controller, and connections to the other nodes.
 //!
-//! * `command`: changes of the metadata as data, and their records; `isr` has those of in-sync replicas.
-//! * `bootstrap`: how a node with an empty data folder founds a cluster or joins one.
-//! * `audit`: logs the changes that callers ask for.
-//! * `locate`: finds members that have moved to other addresses.
-//! * `majority`: whether most voters can be reached.
-//! * `outdated`: whether the data folder of a node that starts was restored from a backup.
-//! * `members`: the members of the metadata quorum, and its voters; `quorum`: their progress.
-//! * `moves`: moves of replicas and leaders that operators request. `plan`: the records that create, grow and configure
-//!   topics, and that change users, ACLs and quotas.
-//! * `room`: keeps moves from filling disks.
-//! * `restore`: the records that begin, place and end restores from object storage.
-//! * `supervisor`: the controller's own tasks: it fences silent brokers, admits those that return, and adds replicas.
-//!   `fencings`: when it lost them. `auto_rebalance`: when it spreads the replicas.
-//! * `voting`: collects the votes of replicas after a crash. `liveness`: whether a registered process still runs.
-//! * `disk_check`: has another node verify a replica.
-//! * `watchdog`: finds nodes that run but work badly.
-//! * `conditions`: the nodes that are sick, degraded or demoted; `notices`: the log lines about them.
-//! * `health`: the in-sync replicas that clients and operators see.
-//! * `removal`: how a node learns that it was removed.
-//! * `forwarding`: requests to the controller on another node. `waiting`: when a request stops waiting for a sick node.
-//! * `read_index`: reads that include all earlier decisions.
-//! * `links`, `frames`, `message`: the messages between nodes; `peers`: connections that speak Kafka's protocol;
-//!   `ends`: notices processes that end; `reports`: carries the progress of followers.
+//! [`Cluster`] is the entry point. [`Cluster::submit`] sends a [`Command`] to the controller, on whichever node it runs. *When a client
+//! gets a response, the node that it asked already has the change in its metadata.*
 //!
-//! *When a client gets an answer, the node that it asked has the change in its metadata.*
+//! | Topic | Modules |
+//! |---|---|
+//! | Turning commands into metadata records | `command`, `plan`, `isr`, `moves`, `restore`, `tiering_commands`, `mirror_commands` |
+//! | Reaching the controller | `forwarding`, `read_index`, `waiting`, `majority` |
+//! | Tasks of the controller | `supervisor`, `fencings`, `auto_rebalance`, `disk_budget`, `voting` |
+//! | Membership of the metadata quorum | `bootstrap`, `members`, `quorum`, `locate`, `outdated`, `removal` |
+//! | Detecting failed and slow nodes | `watchdog`, `conditions`, `process_exit`, `liveness`, `disk_check`, `client_fencing` |
+//! | Messages between nodes | `message`, `frames`, `links`, `reports`; `peers` for Kafka connections |
+//! | Reports for operators | `status`, `health`, `notices`, `audit` |
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -261,8 +250,7 @@ impl Cluster {
         let audited = audit::Audited::of(&command, &self.image());
         let result = tokio::select! {
             biased;
-            // In a box, or the futures of all that asks grow by this one.
-            answer = Box::pin(self.submit_with_retries(command)) => answer,
+            answer = self.submit_with_retries(command) => answer,
             () = given_up => {
                 let reason = "this node is stopping, and no controller has responded: ask another node";
                 Err(TopicError::new(ResponseError::RequestTimedOut, reason))
@@ -274,18 +262,22 @@ impl Cluster {
         result
     }
 
-    async fn submit_with_retries(&self, mut command: Command) -> Result<Answer, TopicError> {
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
-        if let Some((node, _)) = command.target()
-            && self.image().broker(node).is_none()
-        {
-            // The node may have registered a moment ago, so fetch the newest metadata.
-            self.has_majority().await;
-        }
-        command.bind_target(&self.image());
-        let mut is_repeated = false;
-        loop {
-            let reason = match self.try_submit(&command).await {
+    fn submit_with_retries(
+        &self,
+        mut command: Command,
+    ) -> BoxFuture<'_, Result<Answer, TopicError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + COMMAND_TIMEOUT;
+            if let Some((node, _)) = command.target()
+                && self.image().broker(node).is_none()
+            {
+                // The node may have registered a moment ago, so fetch the newest metadata.
+                self.has_majority().await;
+            }
+            command.bind_target(&self.image());
+            let mut is_repeated = false;
+            loop {
+                let reason = match self.try_submit(&command).await {
                 PeerAnswer::Done { answer, index } => {
                     let applied = self.controller.applied(index);
                     // That may never happen: the node may be cut off or removed by now.
@@ -314,15 +306,16 @@ impl Cluster {
                         .to_owned()
                 }
             };
-            // This node can neither decide nor receive the decisions of others any more.
-            if let Some(reason) = self.controller.stopped() {
-                return Err(TopicError::new(ResponseError::KafkaStorageError, reason));
+                // This node can neither decide nor receive the decisions of others any more.
+                if let Some(reason) = self.controller.stopped() {
+                    return Err(TopicError::new(ResponseError::KafkaStorageError, reason));
+                }
+                if Instant::now() >= deadline {
+                    return Err(TopicError::new(ResponseError::RequestTimedOut, reason));
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-            if Instant::now() >= deadline {
-                return Err(TopicError::new(ResponseError::RequestTimedOut, reason));
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        })
     }
 
     /// Whether an earlier attempt has carried out a command whose repetition was refused.
@@ -363,72 +356,77 @@ impl Cluster {
     }
 
     /// As [`Cluster::submit`], once.
-    pub async fn try_submit(&self, command: &Command) -> PeerAnswer {
-        let own = self.decide(command).await;
-        let request = PeerRequest::Submit(command.clone());
-        self.ask_controller(&request, own).await
+    pub fn try_submit<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, PeerAnswer> {
+        Box::pin(async move {
+            let own = self.decide(command).await;
+            let request = PeerRequest::Submit(command.clone());
+            self.ask_controller(&request, own).await
+        })
     }
 
     /// Carries out a command, if this node is the controller.
-    pub async fn decide(&self, command: &Command) -> PeerAnswer {
-        if let Command::Register(registration) = command {
-            let node = VoterId {
-                node: registration.node_id,
-                directory: registration.directory_id,
-            };
-            match members::is_member(self, node).await {
-                PeerAnswer::Ack => {}
-                other => return other,
+    pub fn decide<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, PeerAnswer> {
+        Box::pin(async move {
+            if let Command::Register(registration) = command {
+                let node = VoterId {
+                    node: registration.node_id,
+                    directory: registration.directory_id,
+                };
+                match members::is_member(self, node).await {
+                    PeerAnswer::Ack => {}
+                    other => return other,
+                }
             }
-        }
-        if let Command::Leave {
-            node,
-            is_leaving: false,
-            ..
-        }
-        | Command::RollBackRemoval { node, .. } = command
-            && self.has_left_quorum(*node)
-        {
-            return PeerAnswer::Refused {
-                code: ResponseError::InvalidRequest.code(),
-                message: format!(
-                    "node {node} has no replicas any more, and is already being removed"
+            if let Command::Leave {
+                node,
+                is_leaving: false,
+                ..
+            }
+            | Command::RollBackRemoval { node, .. } = command
+                && self.has_left_quorum(*node)
+            {
+                return PeerAnswer::Refused {
+                    code: ResponseError::InvalidRequest.code(),
+                    message: format!(
+                        "node {node} has no replicas any more, and is already being removed"
+                    ),
+                };
+            }
+            if let Command::ChangeSecurity(change) = command
+                && let Err(error) = change.check(&self.planner(&self.image()))
+            {
+                return refused(error);
+            }
+            let silent = self.stopped_brokers(command).await;
+            let disks = self.disks_for(command).await;
+            let decided = self.controller.change(|image| {
+                let mut planner = self.planner(image);
+                planner.silent.clone_from(&silent);
+                planner.disks = disks;
+                self.room.plan(command, planner)
+            });
+            match decided.await {
+                Ok(None) => PeerAnswer::Unavailable(
+                    "the nodes have not reported their sizes yet".to_owned(),
                 ),
-            };
-        }
-        if let Command::ChangeSecurity(change) = command
-            && let Err(error) = change.check(&self.planner(&self.image()))
-        {
-            return refused(error);
-        }
-        let silent = self.stopped_brokers(command).await;
-        let disks = self.disks_for(command).await;
-        let decided = self.controller.change(|image| {
-            let mut planner = self.planner(image);
-            planner.silent.clone_from(&silent);
-            planner.disks = disks;
-            self.room.plan(command, planner)
-        });
-        match decided.await {
-            Ok(None) => {
-                PeerAnswer::Unavailable("the nodes have not reported their sizes yet".to_owned())
+                Ok(Some(answer)) => PeerAnswer::Done {
+                    answer,
+                    index: self.applied_index(),
+                },
+                Err(ChangeError::Refused(error)) => refused(error),
+                Err(ChangeError::NotLeader(leader)) => self.not_controller(leader),
+                Err(ChangeError::Failed(error)) => PeerAnswer::Refused {
+                    code: ResponseError::KafkaStorageError.code(),
+                    message: error.to_string(),
+                },
+                // A retry is answered, perhaps by the next controller.
+                Err(
+                    error @ (ChangeError::Stopped(_)
+                    | ChangeError::StalePlan(_)
+                    | ChangeError::Unknown),
+                ) => PeerAnswer::Unavailable(error.to_string()),
             }
-            Ok(Some(answer)) => PeerAnswer::Done {
-                answer,
-                index: self.applied_index(),
-            },
-            Err(ChangeError::Refused(error)) => refused(error),
-            Err(ChangeError::NotLeader(leader)) => self.not_controller(leader),
-            Err(ChangeError::Failed(error)) => PeerAnswer::Refused {
-                code: ResponseError::KafkaStorageError.code(),
-                message: error.to_string(),
-            },
-            // A retry is answered, perhaps by the next controller.
-            Err(
-                error
-                @ (ChangeError::Stopped(_) | ChangeError::StalePlan(_) | ChangeError::Unknown),
-            ) => PeerAnswer::Unavailable(error.to_string()),
-        }
+        })
     }
 
     /// Whether a node that is being removed has left the metadata quorum. Then it cannot stay, because it gets no more
@@ -612,17 +610,19 @@ pub(crate) async fn ask(
     ask_over(links, Purpose::Commands, address, request, time_limit).await
 }
 
-async fn ask_over(
-    links: &Links,
+fn ask_over<'a>(
+    links: &'a Links,
     purpose: Purpose,
-    address: &str,
-    request: &PeerRequest,
+    address: &'a str,
+    request: &'a PeerRequest,
     time_limit: Duration,
-) -> io::Result<PeerAnswer> {
-    let frame = links.frame_of(request)?;
-    let time_limit = time_limit + dlog_env::transfer::send_time(frame.len());
-    let answer = links.call(address, purpose, &frame, time_limit).await?;
-    Ok(serde_json::from_slice(&answer)?)
+) -> BoxFuture<'a, io::Result<PeerAnswer>> {
+    Box::pin(async move {
+        let frame = links.frame_of(request)?;
+        let time_limit = time_limit + dlog_env::transfer::send_time(frame.len());
+        let answer = links.call(address, purpose, &frame, time_limit).await?;
+        Ok(serde_json::from_slice(&answer)?)
+    })
 }
 
 /// Carries Raft's requests to other nodes.

@@ -1,5 +1,5 @@
-//! Notices at once when the process of another node ends, by a connection that breaks. The controller then elects other
-//! leaders. Meanwhile the other nodes know which broker not to name to clients.
+//! Detects at once that the process of another node has exited, because a connection to it breaks. The controller then elects other
+//! leaders, and meanwhile the other nodes omit that broker from their responses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

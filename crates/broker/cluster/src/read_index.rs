@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -30,34 +31,37 @@ pub(crate) struct LastRead(Mutex<Option<Instant>>);
 
 impl Cluster {
     /// Waits until this node has all metadata that were committed before this call. `false` when no controller answers.
-    pub async fn catch_up(&self) -> bool {
-        // Alone, this node decides on everything itself.
-        if self.controller.members().len() < 2 && self.controller.stopped().is_none() {
-            return true;
-        }
-        let called = Instant::now();
-        let mut last = self.last_read.0.lock().await;
-        // A call that had to wait here shares the answer to a question that was asked meanwhile.
-        if last.is_some_and(|put| put > called) {
-            return true;
-        }
-        let deadline = called + READ_TIMEOUT;
-        // A node that has stopped following, because of its disk for example, gets no more metadata.
-        while Instant::now() < deadline && self.controller.stopped().is_none() {
-            let put = Instant::now();
-            let answer = async {
-                let own = self.read_index().await;
-                self.ask_controller(&PeerRequest::ReadIndex, own).await
-            };
-            if let Ok(PeerAnswer::ReadIndex(index)) = timeout(CONTROLLER_TIMEOUT, answer).await {
-                let applied = self.controller.applied(index);
-                let is_there = timeout_at(deadline, applied).await.is_ok();
-                *last = is_there.then_some(put).or(*last);
-                return is_there;
+    pub fn catch_up(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // Alone, this node decides on everything itself.
+            if self.controller.members().len() < 2 && self.controller.stopped().is_none() {
+                return true;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        false
+            let called = Instant::now();
+            let mut last = self.last_read.0.lock().await;
+            // A call that had to wait here shares the answer to a question that was asked meanwhile.
+            if last.is_some_and(|put| put > called) {
+                return true;
+            }
+            let deadline = called + READ_TIMEOUT;
+            // A node that has stopped following, because of its disk for example, gets no more metadata.
+            while Instant::now() < deadline && self.controller.stopped().is_none() {
+                let put = Instant::now();
+                let answer = async {
+                    let own = self.read_index().await;
+                    self.ask_controller(&PeerRequest::ReadIndex, own).await
+                };
+                if let Ok(PeerAnswer::ReadIndex(index)) = timeout(CONTROLLER_TIMEOUT, answer).await
+                {
+                    let applied = self.controller.applied(index);
+                    let is_there = timeout_at(deadline, applied).await.is_ok();
+                    *last = is_there.then_some(put).or(*last);
+                    return is_there;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            false
+        })
     }
 
     /// Whether a majority of the controllers answers. If so, this node has the newest metadata afterwards.

@@ -1,27 +1,26 @@
-//! The messages of the API for operators: JSON on the ports of clients, for requests that Kafka has no message for.
+//! The messages of the operator API: JSON on the Kafka port, for the requests that the Kafka protocol lacks.
 //!
 //! The commands of `dlog` send them, and `dlog-broker-admin-apis` handles them.
 
 use std::net::IpAddr;
 
-use dlog_broker_backup_tasks::{FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{StoreResult, StoreTask};
 use dlog_broker_cluster::message::OPERATOR_KEY;
 use dlog_broker_cluster::status::Status;
 use dlog_broker_mirror::{MirrorQuestion, MirrorReply};
 use dlog_security::acl::{Acl, Operation, ResourceType};
-use dlog_security::{AccessMode, GroupName, Profile};
-use dlog_view::throttled::Throttled;
+use dlog_security::AccessMode;
 use dlog_view::why::Explanation;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Denial, DeniedRequests};
+use crate::access::DeniedRequests;
 use crate::connection::clients::Connected;
 use crate::schema_registry::{RegistryRequest, RegistryResponse};
 
 /// The key of the API. Kafka's are far below.
 pub const KEY: i16 = OPERATOR_KEY;
 
-/// A request of an operator. New requests go into [`FurtherQuestion`]: a new variant here would break programs that match on it.
+/// A request of an operator. New requests go into [`crate::compat::FurtherQuestion`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
@@ -148,78 +147,6 @@ pub enum Reply {
     },
 }
 
-/// A request that [`Question`] lacks. It is sent in the same way, and gets a [`FurtherReply`] or a [`Reply`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum FurtherQuestion {
-    /// As [`Question::Store`].
-    Store {
-        /// A random id, the same in all repetitions.
-        id: uuid::Uuid,
-        /// The task.
-        task: FurtherStoreTask,
-    },
-    /// Moves the leaderships of a node to other nodes, or lets it lead again.
-    Demote {
-        /// The node.
-        node: i32,
-        /// `false` ends its demotion and its verdict.
-        is_demoted: bool,
-    },
-    /// Asks for the clients that quotas have throttled recently.
-    Throttled,
-    /// Asks for the user and the groups of the caller.
-    Caller,
-    /// As [`Question::AclCheck`], for the caller. It needs no right.
-    OwnCheck {
-        /// The operation.
-        operation: Operation,
-        /// Type of the resource.
-        resource_type: ResourceType,
-        /// Name of the resource.
-        resource: String,
-    },
-    /// As [`Question::AclCheck`], for a user with groups.
-    MemberCheck {
-        /// The user and the request.
-        check: AclCheck,
-        /// The groups.
-        groups: Vec<GroupName>,
-    },
-    /// Cancels the removal of a node, and the moves away from it.
-    RollBackRemoval {
-        /// The node.
-        node: i32,
-    },
-    /// Asks which requests of [`Question::AclDenied`] match a DENY.
-    DenyRules,
-    /// Asks for warnings about these ACLs, given the token settings of the node. The reply is [`Reply::Reasons`].
-    AclWarnings(Vec<Acl>),
-}
-
-/// An answer that [`Reply`] lacks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum FurtherReply {
-    /// To `Store`.
-    Store(FurtherStoreResult),
-    /// To `Throttled`.
-    Throttled(Throttled),
-    /// To `Caller`.
-    Caller {
-        /// The principal, such as `User:billing`.
-        principal: String,
-        /// The groups and the person.
-        profile: Profile,
-        /// Whether `super.users` names the user or one of its groups.
-        is_super: bool,
-    },
-    /// To `DenyRules`: each request with its DENY.
-    DenyRules(Vec<(Denial, Acl)>),
-}
-
 /// A replica that differs from its leader, or that could not be compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
@@ -244,6 +171,7 @@ pub struct Verified {
 
 #[cfg(test)]
 mod tests {
+    use crate::compat::{FurtherQuestion, FurtherReply};
     use dlog_broker_mirror::MirrorTask;
     use dlog_messages::check;
 

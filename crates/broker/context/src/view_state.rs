@@ -1,4 +1,4 @@
-//! The state that the tasks and the readers of the view share.
+//! The console's snapshot of the cluster, and the state from which `dlog-broker-monitoring` builds it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

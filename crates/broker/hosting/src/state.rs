@@ -1,4 +1,4 @@
-//! The partitions that this node hosts, with the cluster that they belong to.
+//! The state of this node together with its cluster and the partitions that it hosts.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock, mpsc};

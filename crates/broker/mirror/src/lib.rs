@@ -15,6 +15,8 @@
 //! 3. The mirror deletes only records that the same topic has deleted at the source. Any doubt stops the partition.
 //! 4. The end of the log is the only stored position.
 //! 5. Whatever the source describes is copied, or named by the status and the checks.
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -145,28 +147,32 @@ impl Mirrors {
     }
 
     /// Answers a node, which may be this one.
-    pub async fn answer_node(self: &Arc<Self>, request: MirrorRequest) -> MirrorAnswer {
-        match request {
-            MirrorRequest::Try(source) => MirrorAnswer::Tried(source::try_all(self, &source).await),
-            MirrorRequest::Commit(all) => {
-                MirrorAnswer::Committed(commit::commit_all(&self.state, all).await)
+    pub fn answer_node(self: &Arc<Self>, request: MirrorRequest) -> BoxFuture<'_, MirrorAnswer> {
+        Box::pin(async move {
+            match request {
+                MirrorRequest::Try(source) => {
+                    MirrorAnswer::Tried(source::try_all(self, &source).await)
+                }
+                MirrorRequest::Commit(all) => {
+                    MirrorAnswer::Committed(commit::commit_all(&self.state, all).await)
+                }
+                MirrorRequest::Copied(name) => {
+                    MirrorAnswer::Copied(commit::copied(&self.state, &name).await)
+                }
+                MirrorRequest::Report(name) => {
+                    MirrorAnswer::Report(self.blocking(move |it| it.report(&name)).await)
+                }
+                MirrorRequest::Expired(topics) => {
+                    MirrorAnswer::Expired(self.blocking(move |it| it.expired(&topics)).await)
+                }
+                MirrorRequest::Seal(attempt, ends) => {
+                    MirrorAnswer::Ready(self.blocking(move |it| it.seal(attempt, &ends)).await)
+                }
+                MirrorRequest::Close(keys) => {
+                    MirrorAnswer::Ready(self.blocking(move |it| it.close(&keys)).await)
+                }
             }
-            MirrorRequest::Copied(name) => {
-                MirrorAnswer::Copied(commit::copied(&self.state, &name).await)
-            }
-            MirrorRequest::Report(name) => {
-                MirrorAnswer::Report(self.blocking(move |it| it.report(&name)).await)
-            }
-            MirrorRequest::Expired(topics) => {
-                MirrorAnswer::Expired(self.blocking(move |it| it.expired(&topics)).await)
-            }
-            MirrorRequest::Seal(attempt, ends) => {
-                MirrorAnswer::Ready(self.blocking(move |it| it.seal(attempt, &ends)).await)
-            }
-            MirrorRequest::Close(keys) => {
-                MirrorAnswer::Ready(self.blocking(move |it| it.close(&keys)).await)
-            }
-        }
+        })
     }
 
     /// Runs work that may wait for the disk. A runtime that shuts down gives the default.

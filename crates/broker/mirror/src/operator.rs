@@ -7,6 +7,7 @@ use dlog_broker_cluster::message::mirror::{MirrorAnswer, MirrorRequest};
 use dlog_broker_cluster::mirror_commands::{MirrorStep, PlanChange, refusal, unknown_mirror};
 use dlog_broker_cluster::plan::{check_readers, deletion};
 use dlog_broker_coordinators::topics::TopicError;
+use dlog_env::task::BoxFuture;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::{Mirror, MirrorPlan, SeenAtSource, Source};
 use dlog_metadata::record::MIRROR_VERSION;
@@ -126,60 +127,62 @@ impl From<SourceError> for TopicError {
 
 impl Mirrors {
     /// Answers an operator whose right on the cluster was checked.
-    pub async fn answer_operator(
-        self: &Arc<Self>,
+    pub fn answer_operator<'a>(
+        self: &'a Arc<Self>,
         question: MirrorQuestion,
-        may_see: MaySee<'_>,
-    ) -> Result<MirrorReply, TopicError> {
-        self.state.cluster.has_majority().await;
-        let image = self.state.image();
-        let find = |name: &str| {
-            image
-                .mirror(name)
-                .map(|it| (self.handle(name, it), it))
-                .ok_or_else(|| unknown_mirror(name))
-        };
-        let (name, step) = match question {
-            MirrorQuestion::Create(name, plan) => {
-                return self.create(&name, plan).await.map(MirrorReply::Done);
-            }
-            MirrorQuestion::Restart { topic, is_dry_run } => {
-                return self
-                    .restart(&image, &topic, is_dry_run)
-                    .await
-                    .map(MirrorReply::Done);
-            }
-            MirrorQuestion::Cutover(request) => {
-                let (handle, mirror) = find(&request.name)?;
-                return handle
-                    .cut_over(&image, mirror, &request, may_see)
-                    .await
-                    .map(MirrorReply::Checked);
-            }
-            MirrorQuestion::Status(name) => {
-                let names = name.map_or_else(
-                    || image.mirrors().map(|(name, _)| name.clone()).collect(),
-                    |name| vec![name],
-                );
-                let mut all = Vec::new();
-                for name in names {
-                    let (handle, mirror) = find(&name)?;
-                    all.push(status::of(
-                        &handle,
-                        &image,
-                        mirror,
-                        &handle.reports().await,
-                        may_see,
-                    ));
+        may_see: MaySee<'a>,
+    ) -> BoxFuture<'a, Result<MirrorReply, TopicError>> {
+        Box::pin(async move {
+            self.state.cluster.has_majority().await;
+            let image = self.state.image();
+            let find = |name: &str| {
+                image
+                    .mirror(name)
+                    .map(|it| (self.handle(name, it), it))
+                    .ok_or_else(|| unknown_mirror(name))
+            };
+            let (name, step) = match question {
+                MirrorQuestion::Create(name, plan) => {
+                    return self.create(&name, plan).await.map(MirrorReply::Done);
                 }
-                return Ok(MirrorReply::Status(all));
-            }
-            MirrorQuestion::Pause(name) => (name, MirrorStep::Pause),
-            MirrorQuestion::Resume(name) => (name, MirrorStep::Resume),
-            MirrorQuestion::Delete(name) => (name, MirrorStep::Delete),
-        };
-        find(&name)?.0.submit(step).await?;
-        Ok(MirrorReply::Done(Vec::new()))
+                MirrorQuestion::Restart { topic, is_dry_run } => {
+                    return self
+                        .restart(&image, &topic, is_dry_run)
+                        .await
+                        .map(MirrorReply::Done);
+                }
+                MirrorQuestion::Cutover(request) => {
+                    let (handle, mirror) = find(&request.name)?;
+                    return handle
+                        .cut_over(&image, mirror, &request, may_see)
+                        .await
+                        .map(MirrorReply::Checked);
+                }
+                MirrorQuestion::Status(name) => {
+                    let names = name.map_or_else(
+                        || image.mirrors().map(|(name, _)| name.clone()).collect(),
+                        |name| vec![name],
+                    );
+                    let mut all = Vec::new();
+                    for name in names {
+                        let (handle, mirror) = find(&name)?;
+                        all.push(status::of(
+                            &handle,
+                            &image,
+                            mirror,
+                            &handle.reports().await,
+                            may_see,
+                        ));
+                    }
+                    return Ok(MirrorReply::Status(all));
+                }
+                MirrorQuestion::Pause(name) => (name, MirrorStep::Pause),
+                MirrorQuestion::Resume(name) => (name, MirrorStep::Resume),
+                MirrorQuestion::Delete(name) => (name, MirrorStep::Delete),
+            };
+            find(&name)?.0.submit(step).await?;
+            Ok(MirrorReply::Done(Vec::new()))
+        })
     }
 
     /// As [`Mirrors::answer_operator`].

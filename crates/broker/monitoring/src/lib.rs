@@ -1,18 +1,13 @@
-//! Answers to operators about a running node and its cluster: commands of `dlog`, and metrics.
+//! Reports the state of a running node and its cluster to operators.
 //!
-//! * `admin`: the messages of the commands of `dlog`. `api::operator` answers them, and makes their changes.
-//! * `status` computes the state of the cluster from the inputs that `quorum` collects. `offline` lists replicas that cannot be
-//!   used, `verify` compares replicas.
-//! * `registry`: passes the requests of `dlog schema` on.
-//! * `in_sync`: whether the replicas of this node have caught up since its start.
-//! * `lag`: consumer lag by group, for the metrics.
-//! * `probe`: writes a record through this node and reads it back, for the metrics.
-//! * `node`: what `/metrics` reads from the state of this node; `cluster` reads the metadata, `coordinators` groups and
-//!   transactions, `partitions` each partition, `copies` object storage. `details` has what `/metrics/partitions` shows.
-//! * `throttled`: the clients that quotas have throttled.
-//! * `vitals`: the metrics of the watchdog.
+//! * [`metrics`] reads the state of the node for each scrape. [`lag`] and [`probe`] take the measurements that need other nodes.
+//! * [`offline`], [`warnings`], [`throttled`] and [`in_sync`] supply the cluster status and the health checks.
+//! * [`verify`] compares the replicas of a partition.
+//! * [`view`] builds the snapshot of the cluster that the console shows.
 //!
 //! *A scrape waits for no disk and for no other node. `lag` and `probe` pause while nothing scrapes.*
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -19,8 +19,7 @@ const MAX_NAMED: usize = 20;
 /// Maximum length of a reason in characters: some contain a path and an error of the operating system.
 const MAX_REASON_CHARS: usize = 400;
 
-/// The offline replicas and the disk problems of this node. It is public only for the simulation.
-#[doc(hidden)]
+/// The offline replicas and the disk problems of this node.
 pub fn here(state: &BrokerState) -> Offline {
     let mut offline = Offline {
         full_disks: full_disk(state).into_iter().collect(),

@@ -1,4 +1,5 @@
-//! A login in a folder with the files `username` and `password`, as Kubernetes mounts a secret of the type `basic-auth`.
+//! Reads credentials from a directory with the files `username` and `password`, as Kubernetes mounts a secret of the type
+//! `basic-auth`.
 
 use std::path::Path;
 

@@ -1,23 +1,23 @@
-//! The runs of a node: the processes that registered with this data folder.
+//! Detects a data directory that was restored from a backup, by the ids of the processes (*runs*) that have registered with it.
 //!
-//! Each process chooses a random id, and registers with it. The data folder and the metadata keep the id of the last
-//! registration. *When the folder does not know the id that the metadata have, the folder is older than that
+//! Each process chooses a random id, and registers with it. The data directory and the metadata keep the id of the last
+//! registration. *When the directory does not know the id that the metadata has, the directory is older than that
 //! registration:* it was restored from a backup, and has forgotten votes, entries of Raft's log, and records that the
 //! node had confirmed.
 //!
-//! A process may run for months. So it renews its id from time to time: the last 32 bits count the renewals. A folder
+//! A process may run for months. So it renews its id from time to time: the last 32 bits count the renewals. A directory
 //! that knows a later renewal knows the earlier ones. A copy from before the last renewal is noticed like one from
 //! before the last start.
 //!
 //! No order of events makes this a false alarm:
-//! - The id is on the disk before it is sent. When the answer is lost, or the process ends before it gets the answer,
-//!   the folder still has the id.
-//! - Several processes may end one after the other without an answer. Each of their ids may be the registered one, so
-//!   the folder keeps them all until an answer comes.
-//! - A node that is behind has an older registration than the folder: its epoch is lower.
+//! - The id is on the disk before it is sent. When the response is lost, or the process ends before it gets the response,
+//!   the directory still has the id.
+//! - Several processes may end one after the other without a response. Each of their ids may be the registered one, so
+//!   the directory keeps them all until a response comes.
+//! - A node that is behind has an older registration than the directory: its epoch is lower.
 //! - Earlier releases write neither the file nor the ids, and drop the ids from metadata that they pass on. A
-//!   registration without an id proves nothing. So a folder of an earlier release is accepted until its node has
-//!   registered with an id, and a node may go back to an earlier release and forward again.
+//!   registration without an id proves nothing. So a directory of an earlier release is accepted until its node has
+//!   registered with an id, and a node may be downgraded and upgraded again.
 
 use std::io;
 use std::path::Path;

@@ -47,7 +47,6 @@ pub struct CurrentSettings {
     pub budgets: BudgetValues,
     pub integrity: IntegrityValues,
     /// Further settings for tokens and sign-on.
-    #[doc(hidden)]
     pub tokens: TokenValues,
     /// The settings of permissions.
     pub access: AccessSettings,

@@ -1,9 +1,7 @@
-//! The state of this node that modules of all layers use: identity, settings, clocks, disk and metrics.
+//! The state of this node that all crates of the broker use: identity, settings, clocks, disk and metrics.
 //!
-//! [`HostState`](dlog_broker_hosting::HostState) adds the partitions and the cluster,
-//! [`CoordinatorState`](dlog_broker_coordinators::CoordinatorState) the coordinators, and
-//! [`BrokerState`](dlog_broker_context::BrokerState) the connections. Each of them dereferences to the one below it, so a
-//! function takes the lowest one that has what it needs.
+//! `HostState` adds the partitions and the cluster, `CoordinatorState` the coordinators, and `BrokerState` the connections. Each
+//! dereferences to the one below it, so a function takes the lowest type that provides what it needs.
 
 use std::sync::{Arc, mpsc};
 

@@ -1,4 +1,4 @@
-//! Enters the cluster at the start, and finds the hosts under which other nodes and clients reach this one.
+//! Founds or joins the cluster at startup, and finds the host names under which other nodes and clients reach this node.
 
 use dlog_broker_cluster::bootstrap::{self, Entrance, Newcomer, OwnHosts};
 use dlog_broker_cluster::{Links, bracketed};

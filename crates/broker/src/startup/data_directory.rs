@@ -1,4 +1,4 @@
-//! The data folder: its lock, its owner, and its journal.
+//! Opens the data directory: takes its lock, reads the identity of its node, and replays its journal.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! Log lines about a data folder that was empty.
+//! Log lines about a data directory that was empty.
 //!
-//! An empty folder belongs to a new node, or it is the mount point of a data disk that is not mounted. Nothing on the
-//! machine tells the two apart, so the log names the folder in each case. The log line
-//! is a warning if an operator has chosen the folder and it may be a mount point. For the default folder it is not: a first
-//! start of the program creates that.
+//! An empty directory belongs to a new node, or it is the mount point of a data disk that is not mounted. Nothing on the
+//! machine tells the two apart, so the log names the directory in each case. The log line
+//! is a warning if an operator has chosen the directory and it may be a mount point. For the default directory it is not: a first
+//! start of the server creates that.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,11 +1,11 @@
-//! The start of a server, from the data folder to the first client.
+//! The start of a server, from the data directory to the first client.
 //!
-//! 1. Lock the data folder, read the identity of the node, and replay the journal. A node with an empty folder founds a
+//! 1. Lock the data directory, read the identity of the node, and replay the journal. A node with an empty directory founds a
 //!    cluster or joins one.
-//! 2. Detect a folder that was restored from a backup, and do not use its votes (`rejoin`).
+//! 2. Detect a directory that was restored from a backup, and do not use its votes (`rejoin`).
 //! 3. Take part in the metadata quorum and register. Partitions that this node led before get another leader, or this
 //!    node again in a leader epoch that began after the registration.
-//! 4. With metadata that are at least as new as the registration, tidy the folders and recover the logs.
+//! 4. With metadata that is at least as new as the registration, tidy the directories and recover the logs.
 //! 5. Tell the cluster that the node serves. From then on it may lead.
 
 mod admin_file;

@@ -4,35 +4,35 @@
 const ROOT: &str = "dlog_broker";
 
 /// Modules that log, and whose target is not their path within their crate. An entry also covers the modules below it, and the
-/// first match applies. Both sides omit [`ROOT`].
+/// first match applies.
 ///
 /// Add an entry when you move or rename a module that has logged in a release.
 #[rustfmt::skip]
 const MOVED: &[(&str, &str)] = &[
-    ("::startup::cluster_entry", "::opening::entrance"),
-    ("::startup::empty_directory", "::opening::empty_folder"),
-    ("::startup::peer_port", "::opening::port"),
-    ("::startup", "::opening"),
-    ("_admin_apis", "::api"),
-    ("_backup_tasks", "::backup"),
-    ("_client_apis", "::api"),
-    ("_cluster::disk_budget", "::cluster::room"),
-    ("_cluster", "::cluster"),
-    ("_context::lag", "::observe::lag"),
-    ("_coordinators::share::coordinator_client", "::share::remote"),
-    ("_coordinators::share::dead_letters", "::share::letters"),
-    ("_coordinators::share::partition", "::share::part"),
-    ("_hosting::maintenance", "::upkeep"),
-    ("_hosting::reads", "::api::fetch"),
-    ("_hosting::repair::replacement", "::replacement"),
-    ("_mirror", "::mirror"),
-    ("_monitoring", "::observe"),
-    ("_node::disk_space", "::guard"),
-    ("_node::partitions::directories", "::partitions::folders"),
-    ("_node::run_history", "::runs"),
-    ("_records::net", "::net"),
-    ("_records", "::api"),
-    ("_uploads", "::remote"),
+    ("dlog_broker::startup::cluster_entry", "dlog_broker::opening::entrance"),
+    ("dlog_broker::startup::empty_directory", "dlog_broker::opening::empty_folder"),
+    ("dlog_broker::startup::peer_port", "dlog_broker::opening::port"),
+    ("dlog_broker::startup", "dlog_broker::opening"),
+    ("dlog_broker_admin_apis", "dlog_broker::api"),
+    ("dlog_broker_backup_tasks", "dlog_broker::backup"),
+    ("dlog_broker_client_apis", "dlog_broker::api"),
+    ("dlog_broker_cluster::disk_budget", "dlog_broker::cluster::room"),
+    ("dlog_broker_cluster", "dlog_broker::cluster"),
+    ("dlog_broker_context::lag", "dlog_broker::observe::lag"),
+    ("dlog_broker_coordinators::share::coordinator_client", "dlog_broker::share::remote"),
+    ("dlog_broker_coordinators::share::dead_letters", "dlog_broker::share::letters"),
+    ("dlog_broker_coordinators::share::partition", "dlog_broker::share::part"),
+    ("dlog_broker_hosting::maintenance", "dlog_broker::upkeep"),
+    ("dlog_broker_hosting::reads", "dlog_broker::api::fetch"),
+    ("dlog_broker_hosting::repair::replacement", "dlog_broker::replacement"),
+    ("dlog_broker_mirror", "dlog_broker::mirror"),
+    ("dlog_broker_monitoring", "dlog_broker::observe"),
+    ("dlog_broker_node::disk_space", "dlog_broker::guard"),
+    ("dlog_broker_node::partitions::directories", "dlog_broker::partitions::folders"),
+    ("dlog_broker_node::run_history", "dlog_broker::runs"),
+    ("dlog_broker_records::net", "dlog_broker::net"),
+    ("dlog_broker_records", "dlog_broker::api"),
+    ("dlog_broker_uploads", "dlog_broker::remote"),
 ];
 
 /// The maximum length of a target. A longer one fails the build.
@@ -52,36 +52,36 @@ impl Target {
     /// If the module is not in a crate of the broker, or if its target is too long.
     pub const fn of(module_path: &str) -> Self {
         assert!(starts_with(module_path, ROOT), "not a crate of the broker");
-        let (_, path) = module_path.split_at(ROOT.len());
         let mut at = 0;
         while at < MOVED.len() {
             let (module, target) = MOVED[at];
-            if is_within(path, module) {
-                return Self::join([ROOT, target, path.split_at(module.len()).1]);
+            if is_within(module_path, module) {
+                return Self::join(target, module_path.split_at(module.len()).1);
             }
             at += 1;
         }
-        Self::join([ROOT, without_crate(path), ""])
+        Self::join(ROOT, without_crate(module_path))
     }
 
     /// The target as text.
     pub const fn as_str(&self) -> &str {
         match str::from_utf8(self.bytes.split_at(self.len).0) {
             Ok(text) => text,
-            Err(_) => unreachable!(),
+            Err(_) => panic!("a target consists of two strings"),
         }
     }
 
-    const fn join(parts: [&str; 3]) -> Self {
-        let (mut bytes, mut len, mut at) = ([0; MAX_BYTES], 0, 0);
-        while at < parts.len() {
-            let part = parts[at].as_bytes();
-            let (_, free) = bytes.split_at_mut(len);
-            free.split_at_mut(part.len()).0.copy_from_slice(part);
-            len += part.len();
-            at += 1;
+    const fn join(prefix: &str, rest: &str) -> Self {
+        let mut bytes = [0; MAX_BYTES];
+        let (first, free) = bytes.split_at_mut(prefix.len());
+        first.copy_from_slice(prefix.as_bytes());
+        free.split_at_mut(rest.len())
+            .0
+            .copy_from_slice(rest.as_bytes());
+        Self {
+            bytes,
+            len: prefix.len() + rest.len(),
         }
-        Self { bytes, len }
     }
 }
 

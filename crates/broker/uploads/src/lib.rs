@@ -1,4 +1,5 @@
-//! Copies the partitions that this node leads to object storage, and restores partitions from there.
+//! Uploads the partitions that this node leads to object storage (the *store*), reads offloaded records from there, and restores
+//! partitions. [`Remote`] is the entry point.
 //!
 //! ```text
 //!           every second        ┌─► change: uploads segments, then writes the manifest
@@ -26,6 +27,8 @@
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
 //! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied.*
+//!
+//! This crate is internal to `dlog-broker`, and its API can change in any release.
 
 #![allow(missing_docs, reason = "an internal crate has no public API")]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

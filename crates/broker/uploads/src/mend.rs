@@ -14,6 +14,7 @@ use std::sync::Arc;
 use dlog_backup::OpenManifest;
 use dlog_backup::tiering::Remains;
 use dlog_broker_cluster::message::uploads::{Mend, Mended};
+use dlog_env::task::BoxFuture;
 use dlog_remote::{
     Chain, Decided, EpochStart, Manifest, PartitionId, RemoteSegment, StoredSegment, Summary,
     object,
@@ -26,23 +27,31 @@ use super::{Failed, Remote, read};
 
 impl Remote {
     /// Does a task in a partition that this node leads.
-    pub async fn mend(self: &Arc<Self>, id: PartitionId, task: Mend) -> Result<Mended, String> {
-        let session = self.session().ok_or("its leader has no dlog.remote.url")?;
-        let led = session.led((id.topic, id.partition));
-        let led =
-            led.ok_or("its leader does not serve it yet: try again, and see `dlog remote status`")?;
-        if !session.is_writable(self) {
-            return Err(
-                "its leader cannot write to object storage: see `dlog remote status`".to_owned(),
-            );
-        }
-        let _changing = led.changing.lock().await;
-        led.state.lock().open = None;
-        let mended = Change::new(self, &session, &led).mend(&task).await;
-        session.reader.forget_failures();
-        mended.map_err(|error| match error {
-            Failed::Changed => format!("{error}: try again"),
-            error => error.to_string(),
+    pub fn mend(
+        self: &Arc<Self>,
+        id: PartitionId,
+        task: Mend,
+    ) -> BoxFuture<'_, Result<Mended, String>> {
+        Box::pin(async move {
+            let session = self.session().ok_or("its leader has no dlog.remote.url")?;
+            let led = session.led((id.topic, id.partition));
+            let led = led.ok_or(
+                "its leader does not serve it yet: try again, and see `dlog remote status`",
+            )?;
+            if !session.is_writable(self) {
+                return Err(
+                    "its leader cannot write to object storage: see `dlog remote status`"
+                        .to_owned(),
+                );
+            }
+            let _changing = led.changing.lock().await;
+            led.state.lock().open = None;
+            let mended = Change::new(self, &session, &led).mend(&task).await;
+            session.reader.forget_failures();
+            mended.map_err(|error| match error {
+                Failed::Changed => format!("{error}: try again"),
+                error => error.to_string(),
+            })
         })
     }
 }

@@ -10,6 +10,7 @@ use dlog_broker_cluster::plan::TopicError;
 use dlog_broker_cluster::tiering_commands::{TieringStep, check_tiering_readers};
 use dlog_broker_cluster::{Command, PeerAnswer, PeerRequest, Purpose};
 use dlog_broker_node::tiering::{self, NO_STORE};
+use dlog_env::task::BoxFuture;
 use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::{ConfigResource, MetadataImage};
 use dlog_storage::planted::{Fault, is_planted};
@@ -93,43 +94,45 @@ impl Remote {
     ///
     /// # Errors
     /// The reason why no topic can be tiered.
-    pub(super) async fn begin_tiering(&self) -> Result<(), TopicError> {
-        let image = self.cluster.image();
-        let session = self.session().ok_or_else(|| refusal(NO_STORE.to_owned()))?;
-        check_tiering_readers(&image)?;
-        let known = image.tiering().store_id();
-        let id = match known {
-            Some(id) => id,
-            None => in_time(self.write_store_id(&session))
-                .await
-                .map_err(|reason| refusal(format!("Tiered storage cannot begin: {reason}")))?,
-        };
-        let nodes: Vec<_> = image.brokers().map(|broker| broker.node_id).collect();
-        let asked = nodes.iter().map(|node| self.store_id_of(*node));
-        for (node, answer) in nodes.iter().zip(join_all(asked.collect::<Vec<_>>()).await) {
-            let reason = match answer {
-                Some(Ok(found)) if found == id => continue,
-                None if known.is_some() => continue,
-                None => {
-                    return Err(refusal(format!(
-                        "Before the first topic is tiered, all nodes must show that they use the same object storage. Node {node} does \
-                         not respond: start it, or replace it (docs/RUNBOOKS.md#replacing-a-node)."
-                    )));
-                }
-                Some(Ok(_)) => "its object storage has another id".to_owned(),
-                Some(Err(reason)) => reason,
+    pub(super) fn begin_tiering(&self) -> BoxFuture<'_, Result<(), TopicError>> {
+        Box::pin(async move {
+            let image = self.cluster.image();
+            let session = self.session().ok_or_else(|| refusal(NO_STORE.to_owned()))?;
+            check_tiering_readers(&image)?;
+            let known = image.tiering().store_id();
+            let id = match known {
+                Some(id) => id,
+                None => in_time(self.write_store_id(&session))
+                    .await
+                    .map_err(|reason| refusal(format!("Tiered storage cannot begin: {reason}")))?,
             };
-            return Err(refusal(format!(
-                "Node {node} could not read offloaded records: {reason}. Give all nodes the same dlog.remote.url; a directory must be \
+            let nodes: Vec<_> = image.brokers().map(|broker| broker.node_id).collect();
+            let asked = nodes.iter().map(|node| self.store_id_of(*node));
+            for (node, answer) in nodes.iter().zip(join_all(asked.collect::<Vec<_>>()).await) {
+                let reason = match answer {
+                    Some(Ok(found)) if found == id => continue,
+                    None if known.is_some() => continue,
+                    None => {
+                        return Err(refusal(format!(
+                            "Before the first topic is tiered, all nodes must show that they use the same object storage. Node {node} does \
+                         not respond: start it, or replace it (docs/RUNBOOKS.md#replacing-a-node)."
+                        )));
+                    }
+                    Some(Ok(_)) => "its object storage has another id".to_owned(),
+                    Some(Err(reason)) => reason,
+                };
+                return Err(refusal(format!(
+                    "Node {node} could not read offloaded records: {reason}. Give all nodes the same dlog.remote.url; a directory must be \
                  shared."
-            )));
-        }
-        if known.is_none() {
-            self.cluster
-                .submit(Command::Tiering(TieringStep::Begin(id)))
-                .await?;
-        }
-        Ok(())
+                )));
+            }
+            if known.is_none() {
+                self.cluster
+                    .submit(Command::Tiering(TieringStep::Begin(id)))
+                    .await?;
+            }
+            Ok(())
+        })
     }
 
     async fn write_store_id(&self, session: &Session) -> Result<Uuid, Error> {

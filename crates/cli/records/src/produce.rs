@@ -31,6 +31,7 @@ use dlog_cli_common::units::bytes_in;
 use dlog_cli_common::{render, times};
 use dlog_client::partitioner::Partitioner;
 use dlog_client::{Client, ClientError, Outgoing, Producer, ProducerConfig};
+use dlog_env::task::BoxFuture;
 use dlog_storage::record::{Compression, Header};
 use indicatif::{ProgressBar, ProgressStyle};
 use kafka_protocol::ResponseError;
@@ -256,43 +257,45 @@ pub fn run(arguments: ProduceArgs) -> Result<ExitCode> {
     connection::run(async move { produce(&arguments).await })
 }
 
-pub async fn produce(arguments: &ProduceArgs) -> Result<ExitCode> {
-    let config = arguments.config()?;
-    // A request for the topic may create it.
-    arguments
-        .files
-        .iter()
-        .try_for_each(|path| check_file(path))?;
-    let mut remote = arguments.remote.clone();
-    // Otherwise a broker that does not answer would delay the end beyond the delivery timeout.
-    remote.timeout = remote.timeout.min(arguments.delivery_timeout.total);
-    let client = remote.connect().await?;
-    let parser = arguments.parser(&client).await?;
-    if let Some(expected) = arguments.expect_offset {
-        return conditional::produce(client, arguments, &parser, config, expected).await;
-    }
-    let (mut producer, keys) = arguments.producer(client, config).await?;
-    let progress = progress(arguments);
-    report_delays(&mut producer, progress.clone());
-    let mut sending = Sending {
-        arguments,
-        producer,
-        keys,
-        headers: arguments.headers(),
-        parser: &parser,
-        skipped: 0,
-        pace: arguments.rate.map(Pace::new),
-        sent: 0,
-        copies: 0,
-        acknowledged: 0,
-        began: Instant::now(),
-        progress,
-    };
-    let (done, interrupted) = tokio::select! {
-        done = sending.read_all() => (done, false),
-        () = connection::stop_signal() => (Ok(()), true),
-    };
-    sending.finish(done, interrupted).await
+pub fn produce(arguments: &ProduceArgs) -> BoxFuture<'_, Result<ExitCode>> {
+    Box::pin(async move {
+        let config = arguments.config()?;
+        // A request for the topic may create it.
+        arguments
+            .files
+            .iter()
+            .try_for_each(|path| check_file(path))?;
+        let mut remote = arguments.remote.clone();
+        // Otherwise a broker that does not answer would delay the end beyond the delivery timeout.
+        remote.timeout = remote.timeout.min(arguments.delivery_timeout.total);
+        let client = remote.connect().await?;
+        let parser = arguments.parser(&client).await?;
+        if let Some(expected) = arguments.expect_offset {
+            return conditional::produce(client, arguments, &parser, config, expected).await;
+        }
+        let (mut producer, keys) = arguments.producer(client, config).await?;
+        let progress = progress(arguments);
+        report_delays(&mut producer, progress.clone());
+        let mut sending = Sending {
+            arguments,
+            producer,
+            keys,
+            headers: arguments.headers(),
+            parser: &parser,
+            skipped: 0,
+            pace: arguments.rate.map(Pace::new),
+            sent: 0,
+            copies: 0,
+            acknowledged: 0,
+            began: Instant::now(),
+            progress,
+        };
+        let (done, interrupted) = tokio::select! {
+            done = sending.read_all() => (done, false),
+            () = connection::stop_signal() => (Ok(()), true),
+        };
+        sending.finish(done, interrupted).await
+    })
 }
 
 /// Opens a file, or standard input. Returns it with its name.

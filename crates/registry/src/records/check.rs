@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
 use dlog_schemas::{Budget, Frame, Part, Schema, SchemaName};
 use dlog_storage::record::{RecordRef, RecordSection};
@@ -43,39 +44,41 @@ impl Registry {
     ///
     /// # Errors
     /// When a record names an unknown schema, and the registry cannot catch up before the deadline.
-    pub async fn check(
-        self: &Arc<Self>,
-        topic: &str,
+    pub fn check<'a>(
+        self: &'a Arc<Self>,
+        topic: &'a str,
         checks: SchemaChecks,
         records: RecordSection,
         deadline: Instant,
-    ) -> Result<Vec<(i32, String)>> {
-        let (view, batch) = (
-            self.reader.last_valid(),
-            Arc::new(Batch {
-                topic: topic.into(),
-                checks,
-                records,
-            }),
-        );
-        if view.read_at.is_some_and(|at| at.elapsed() > MAX_AGE) {
-            self.reader.refresh();
-        }
-        let mut findings = self.check_in(view, &batch).await?;
-        if findings.has_unknown_name {
-            let view = self.reader.catch_up_until(deadline).await?;
-            findings = self.check_in(view, &batch).await?;
-        }
-        if let Some((_, reason)) = findings.reasons.first() {
-            self.metrics.refused_batches.inc();
-            // librdkafka does not show the reason to its application.
-            let mut logged_at = self.decoding.logged_at.lock();
-            if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                *logged_at = Some(Instant::now());
-                tracing::info!(event = "schema_check_refused", topic, reason = %reason.escape_debug(), "a produced batch was refused");
+    ) -> BoxFuture<'a, Result<Vec<(i32, String)>>> {
+        Box::pin(async move {
+            let (view, batch) = (
+                self.reader.last_valid(),
+                Arc::new(Batch {
+                    topic: topic.into(),
+                    checks,
+                    records,
+                }),
+            );
+            if view.read_at.is_some_and(|at| at.elapsed() > MAX_AGE) {
+                self.reader.refresh();
             }
-        }
-        Ok(findings.reasons)
+            let mut findings = self.check_in(view, &batch).await?;
+            if findings.has_unknown_name {
+                let view = self.reader.catch_up_until(deadline).await?;
+                findings = self.check_in(view, &batch).await?;
+            }
+            if let Some((_, reason)) = findings.reasons.first() {
+                self.metrics.refused_batches.inc();
+                // librdkafka does not show the reason to its application.
+                let mut logged_at = self.decoding.logged_at.lock();
+                if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                    *logged_at = Some(Instant::now());
+                    tracing::info!(event = "schema_check_refused", topic, reason = %reason.escape_debug(), "a produced batch was refused");
+                }
+            }
+            Ok(findings.reasons)
+        })
     }
 
     async fn check_in(self: &Arc<Self>, view: Arc<View>, batch: &Arc<Batch>) -> Result<Findings> {

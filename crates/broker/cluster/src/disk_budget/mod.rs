@@ -1,4 +1,4 @@
-//! Keeps moves of replicas from filling disks.
+//! Prevents partition reassignments from filling the disks of their target nodes.
 //!
 //! * `survey`: the sizes of all replicas and disks; `surveyor` asks the nodes for them.
 //! * `budget`: adds up the bytes that will arrive on each node.

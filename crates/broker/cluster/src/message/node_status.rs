@@ -1,4 +1,4 @@
-//! Data about nodes, for people and metrics: unusable replicas, and checksums of records.
+//! The messages in which a node reports its offline replicas, its full disk, and the checksums of its records.
 
 use dlog_view::condition::ConditionReport;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The messages between nodes about copies in object storage. A node answers one that it does not know with `Unavailable`.
+//! The messages between nodes about object storage. A node responds to an unknown one with `Unavailable`.
 
 use std::ops::Range;
 

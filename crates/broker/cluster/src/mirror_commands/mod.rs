@@ -1,4 +1,4 @@
-//! The records that create and change mirrors, and that cut their topics over. Pure.
+//! Turns the commands that create, change and cut over mirrors into metadata records. All functions are pure.
 
 mod alter;
 mod group_settings;

@@ -60,7 +60,6 @@ pub fn still_denied(state: &BrokerState) -> Vec<(Denial, Times)> {
 
 /// The denied requests of all nodes that no ALLOW can permit, each with the DENY that matches it. Nodes of earlier releases report
 /// none.
-#[doc(hidden)]
 pub async fn deny_rules(state: &Arc<BrokerState>) -> Vec<(Denial, Acl)> {
     let others = state
         .cluster

@@ -1,10 +1,7 @@
-//! Listeners, connections, frames, replies.
+//! The state of client connections, which handlers and operators can see. The code that serves them is in `dlog-broker-records`.
 //!
-//! Each connection is one task, which reads requests, handles them and writes replies. `connection` has its loop, `frame` the
-//! receive buffer, `writer` sends, `reply` is what it sends. `login` answers clients until they have logged in. `registry` has the
-//! open connections, `usage` their bytes and topics, and `fetches` their last fetches; `clients` lists them. `listener` binds ports,
-//! `accept` begins connections within the limits of `counts`, and `ending` logs their end. `outdated` limits the requests of a node
-//! whose metadata is outdated. `request_time` applies the quota `request_percentage`, and `holding` applies `producer_byte_rate`.
+//! [`ConnectionInfo`] describes one connection, with its bytes and topics (`usage`) and its last fetches (`fetches`). `registry` contains
+//! the open connections, `counts` enforces their limits, and `clients` lists them for operators.
 
 pub mod clients;
 pub mod counts;

@@ -1,7 +1,7 @@
-//! Acquires records of a share-partition: reads the next batches, and acquires the available records in them.
+//! Acquires records of a share-partition in whole batches: reads the next batches, and locks the available records in them.
 //!
-//! Records are not decoded: the headers of their batches have the offsets. Queues with order or delays are the exception; `pick`
-//! serves them.
+//! Records are not decoded: the headers of their batches have the offsets. Queues with order or delays are the exception;
+//! `acquire_records` serves them.
 
 use std::sync::Arc;
 

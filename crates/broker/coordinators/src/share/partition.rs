@@ -1,5 +1,5 @@
-//! A share-partition in the server: the pure core behind a lock, and the work that follows from its steps: writes, timers and dead
-//! letters. Appends, committed writes and timers wake the fetches that wait for it; nothing polls.
+//! A loaded share-partition: its state machine behind a lock, and the writes, timers and dead letters that its steps require.
+//! Appends, committed writes and timers wake the fetches that wait for it; nothing polls.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dlog_broker_node::partitions::{Partition, WaitList};
 use dlog_coordination::Time;
+use dlog_env::task::BoxFuture;
 use dlog_metadata::configs::group::ShareStart;
 use dlog_protocol::newer::share_acknowledge::RejectReason;
 use dlog_share::{
@@ -204,37 +205,39 @@ impl SharePart {
 
     /// Chooses and stores the start offset of a group that is new in this partition. Without the stored offset, a restart before
     /// the first acknowledgement could begin elsewhere and skip records that came meanwhile.
-    async fn choose_start(
-        &self,
-        state: &Arc<CoordinatorState>,
-        stored: &PartitionState,
-    ) -> Result<i64, ShareRefusal> {
-        let reset = state
-            .group_settings(&self.key.group)
-            .share_auto_offset_reset;
-        let log = self.partition.log()?;
-        let start = match reset {
-            ShareStart::Earliest => log.log_start_offset(),
-            ShareStart::Latest => log.high_watermark(),
-            ShareStart::ByDuration(age_ms) => {
-                let from_ms = state.now_ms().saturating_sub(age_ms);
-                state.remote.offset_at(&self.partition, from_ms).await?
+    fn choose_start<'a>(
+        &'a self,
+        state: &'a Arc<CoordinatorState>,
+        stored: &'a PartitionState,
+    ) -> BoxFuture<'a, Result<i64, ShareRefusal>> {
+        Box::pin(async move {
+            let reset = state
+                .group_settings(&self.key.group)
+                .share_auto_offset_reset;
+            let log = self.partition.log()?;
+            let start = match reset {
+                ShareStart::Earliest => log.log_start_offset(),
+                ShareStart::Latest => log.high_watermark(),
+                ShareStart::ByDuration(age_ms) => {
+                    let from_ms = state.now_ms().saturating_sub(age_ms);
+                    state.remote.offset_at(&self.partition, from_ms).await?
+                }
+            };
+            let write = StateWrite {
+                start_offset: start,
+                delivery_complete_count: 0,
+                batches: Vec::new(),
+            };
+            let change = Change {
+                state_epoch: stored.state_epoch,
+                write,
+            };
+            let written = persister::write(state, &self.key, self.leader_epoch, &[change]).await;
+            for writing in written {
+                writing.outcome(state).await?;
             }
-        };
-        let write = StateWrite {
-            start_offset: start,
-            delivery_complete_count: 0,
-            batches: Vec::new(),
-        };
-        let change = Change {
-            state_epoch: stored.state_epoch,
-            write,
-        };
-        let written = persister::write(state, &self.key, self.leader_epoch, &[change]).await;
-        for writing in written {
-            writing.outcome(state).await?;
-        }
-        Ok(start)
+            Ok(start)
+        })
     }
 
     /// Retires the share-partition: from now on it hands out and stores nothing.

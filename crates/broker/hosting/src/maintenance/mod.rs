@@ -1,5 +1,5 @@
-//! The upkeep thread: it checks the clock and the disk, applies retention, forgets idle producers, opens partitions again that
-//! could not be opened (`reopening`), and removes the folders of deleted topics (`deletion`).
+//! The maintenance thread, `dlog-upkeep`. It checks the clock and the disk, applies retention, expires idle producers, retries
+//! partitions that could not be opened (`reopening`), and removes the directories of deleted topics (`deletion`).
 
 mod deletion;
 mod reopening;

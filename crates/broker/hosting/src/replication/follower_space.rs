@@ -1,4 +1,4 @@
-//! Decides whether a follower has room for the records of its leader.
+//! Decides whether a follower has enough free disk space for the records of its leader.
 //!
 //! *No copy uses the reserve of the disk. A move pauses earlier, before the guard throttles the producers of this node.*
 

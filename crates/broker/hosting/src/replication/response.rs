@@ -1,4 +1,4 @@
-//! Decodes a leader's answer to Fetch, in versions 13 to 18.
+//! Decodes a leader's Fetch response, in versions 13 to 18.
 //!
 //! The generated decoder needs two passes, and builds large structs. This one reads the fields that a follower uses in one pass.
 

@@ -1,4 +1,6 @@
-//! TODO
+//! The metrics that are computed from the state of the node during a scrape. Counters are in [`dlog_broker_node::metrics`].
+//!
+//! `node` collects those of `/metrics`, and `details` those of `/metrics/partitions`. Each other module encodes one subject.
 
 mod cluster;
 mod coordinators;

@@ -1,4 +1,4 @@
-//! The metrics of copies in object storage. A node without a store has only those of restores.
+//! The metrics of uploads to object storage. A node without object storage reports only those of restores.
 
 use std::fmt;
 

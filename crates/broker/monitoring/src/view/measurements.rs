@@ -1,4 +1,4 @@
-//! Collects the figures of this node.
+//! Collects the throughput, sizes and lag that this node contributes to the console's snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //! reserve is there for them.
 //!
 //! Invariants: while there is much free space, an append costs one atomic subtraction; the file system is asked again
-//! before an eighth of the free space is written; without an answer of the file system nothing is refused.
+//! before an eighth of the free space is written; without a response of the file system nothing is refused.
 
 mod free_space;
 pub mod policy;

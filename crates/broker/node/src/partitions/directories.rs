@@ -1,7 +1,7 @@
-//! The folders of partitions: their names, their owners, and the removal of unused ones.
+//! The directories of partitions: their names, their owners, and the removal of unused ones.
 //!
-//! *A folder is removed only when a durable record says that its topic was deleted, or its partition moved. A folder
-//! that is not in the metadata is moved aside and reported: if the metadata are wrong, it is the only copy.*
+//! *A directory is removed only when a durable record says that its topic was deleted, or its partition moved. A directory
+//! that is not in the metadata is moved aside and reported: if the metadata is wrong, it is the only copy.*
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
-//! The partitions that a periodic task (retention, compaction) has to visit.
+//! The list of partitions that a periodic task, such as retention or compaction, must visit.
 //!
 //! A node may have tens of thousands of partitions, nearly all of them idle. So a task visits only partitions that
 //! changed since its last visit (records, settings, the opening), and those whose next visit is due. Each visit plans
 //! the next one, for example for the time when the oldest segment expires.
 //!
-//! Invariant: a change of a partition after it was taken from the agenda puts it there again, because its mark is
+//! Invariant: a change of a partition after it was taken from the list puts it there again, because its mark is
 //! cleared before the visit begins (see [`Partition::begin_visit`]).
 
 use std::collections::{BTreeSet, HashMap};

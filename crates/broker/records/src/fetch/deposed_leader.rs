@@ -1,4 +1,4 @@
-//! Answers that a deposed leader could get wrong.
+//! Confirms the leadership of this node before it sends a fetch error that would be wrong if it had been deposed.
 //!
 //! A consumer may have its position from the successor. That position looks out of range or truncated here, and the consumer would
 //! reset it. *Such an answer is sent only after the controller has confirmed the leader epoch.*

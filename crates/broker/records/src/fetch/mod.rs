@@ -1,9 +1,10 @@
 //! Fetch (key 1): returns ranges of log files, at once or as soon as enough records are there.
 //!
 //! A fetch that must wait joins the waiting list of each of its partitions and is woken by the next acknowledged append to any of
-//! them; nothing polls. The last stable offset moves only with these, or with the log start, which wakes too. `session` keeps
-//! incremental fetches (KIP-227), which read only the partitions that have changed. `nearest` finds the replica that a client should read from, `read` evaluates, `encode` writes
-//! the response without touching record bytes. Replicas fetch through `follower`.
+//! them; nothing polls. The last stable offset moves only with these, or with the log start, which wakes too.
+//!
+//! [`dlog_broker_hosting::reads`] reads the partitions and keeps the sessions of incremental fetches (KIP-227). `encode` writes the
+//! response without touching record bytes, and `follower` handles the fetches of replicas.
 
 mod deposed_leader;
 mod encode;

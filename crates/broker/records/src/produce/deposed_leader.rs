@@ -1,4 +1,4 @@
-//! Final refusals that a deposed leader could get wrong.
+//! Confirms the leadership of this node before it sends a fatal produce error that would be wrong if it had been deposed.
 //!
 //! A node that was paused or cut off may lead by old metadata, while its log lacks batches that its successor has acknowledged.
 //! The producer's next batch then looks out of order, which is fatal for librdkafka, or seems to expect an offset beyond the log's

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use dlog_broker_context::operator_messages::{AclCheck, FurtherQuestion, Question, Reply};
+use dlog_broker_context::compat::FurtherQuestion;
+use dlog_broker_context::operator_messages::{AclCheck, Question, Reply};
 use dlog_cli_common::connection::{self, EXIT_CODES, NotFound, RemoteArgs};
 use dlog_cli_common::operator::ask;
 use dlog_cli_common::text::{Escaped, write_line};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
-use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply};
+use dlog_broker_context::compat::{FurtherQuestion, FurtherReply};
 use dlog_cli_common::connection::{self, EXIT_CODES, NotFound, RemoteArgs, key_value};
 use dlog_cli_common::operator::{reply_in, send};
 use dlog_cli_common::text::write_line;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dlog_broker_cluster::message::WorkerReservation;
 use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose};
+use dlog_env::task::BoxFuture;
 use dlog_share::SessionKey;
 use dlog_storage::planted::{Fault, is_planted};
 
@@ -68,18 +69,24 @@ async fn renew(node: &CoordinatorState, worker: &Worker) {
 }
 
 /// Returns whether no other node objects.
-async fn send(node: &CoordinatorState, key: &SessionKey, is_reserved: bool) -> bool {
-    let request = PeerRequest::ReserveWorker(WorkerReservation {
-        group: key.group.clone(),
-        member: key.member.clone(),
-        node: node.node_id(),
-        is_reserved,
-    });
-    let responses = node
-        .cluster
-        .ask_others_over(Purpose::Pages, &request, REQUEST_TIMEOUT);
-    let objects = |it: &(i32, _)| matches!(it.1, Some(PeerAnswer::WorkerIsFree(false)));
-    !responses.await.iter().any(objects)
+fn send<'a>(
+    node: &'a CoordinatorState,
+    key: &'a SessionKey,
+    is_reserved: bool,
+) -> BoxFuture<'a, bool> {
+    Box::pin(async move {
+        let request = PeerRequest::ReserveWorker(WorkerReservation {
+            group: key.group.clone(),
+            member: key.member.clone(),
+            node: node.node_id(),
+            is_reserved,
+        });
+        let responses = node
+            .cluster
+            .ask_others_over(Purpose::Pages, &request, REQUEST_TIMEOUT);
+        let objects = |it: &(i32, _)| matches!(it.1, Some(PeerAnswer::WorkerIsFree(false)));
+        !responses.await.iter().any(objects)
+    })
 }
 
 /// Handles the request of another node. Returns whether the worker holds no record of this node, and will get none.

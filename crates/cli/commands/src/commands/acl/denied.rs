@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use dlog_broker_context::access::Denial;
-use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply, Question, Reply};
+use dlog_broker_context::compat::{FurtherQuestion, FurtherReply};
+use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::operator::{ask, send};
 use dlog_cli_common::text::shell::{quoted, word};

@@ -1,7 +1,7 @@
 //! `dlog cluster demote` and `undemote`.
 
 use anyhow::Result;
-use dlog_broker_context::operator_messages::FurtherQuestion;
+use dlog_broker_context::compat::FurtherQuestion;
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::operator::ask;
 use dlog_client::Client;

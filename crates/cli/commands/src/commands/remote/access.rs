@@ -6,10 +6,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use dlog_backup::{Archive, clusters};
-use dlog_broker_backup_tasks::{
-    CopiesStatus, FurtherStoreResult, FurtherStoreTask, StoreResult, StoreTask,
-};
-use dlog_broker_context::operator_messages::{FurtherQuestion, FurtherReply, Question, Reply};
+use dlog_broker_backup_tasks::compat::{FurtherStoreResult, FurtherStoreTask};
+use dlog_broker_backup_tasks::{CopiesStatus, StoreResult, StoreTask};
+use dlog_broker_context::compat::{FurtherQuestion, FurtherReply};
+use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_cli_common::connection::{RemoteArgs, now_ms};
 use dlog_cli_common::operator::{reply_in, send};
 use dlog_cli_common::text::write_line;

@@ -8,9 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
-use dlog_broker_backup_tasks::{
-    FurtherStoreResult, FurtherStoreTask, RestoreRequest, StoreResult, StoreTask,
-};
+use dlog_broker_backup_tasks::compat::{FurtherStoreResult, FurtherStoreTask};
+use dlog_broker_backup_tasks::{RestoreRequest, StoreResult, StoreTask};
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::text::write_line;
 use dlog_cli_common::times;
