@@ -28,6 +28,7 @@ pub mod checkpoint;
 mod compaction;
 mod config;
 pub mod disk;
+mod env;
 mod epoch_check;
 mod error;
 mod flush;
@@ -58,6 +59,7 @@ pub use compaction::{
     CompactionTimes, HashKey, Unhurried, choose as choose_to_compact,
 };
 pub use config::{CleanupPolicy, FlushPolicy, Format, LogConfig};
+pub use env::{Clock, LogEnv, SharedByLogs, lock_dir, system_time_ms};
 pub use error::{Result, StorageError};
 pub use flush::{FlushObserver, Flusher};
 pub use index::AbortedTransaction;
@@ -67,11 +69,10 @@ pub use journal::{
 #[doc(hidden)]
 pub use log::integrity;
 pub use log::{
-    Acknowledged, AppendMode, Appended, BatchSpan, Clock, Committed, CommittedAppend, Conditional,
-    Cut, History, Listener, LocalRetention, Log, LogCore, LogEnv, LogEvent, LogSlice, NewRecord,
-    NoteFirstFlush, OffloadedPrefix, OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport,
-    RetentionReport, Role, SharedByLogs, SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
-    lock_dir, system_time_ms,
+    Acknowledged, AppendMode, Appended, BatchSpan, Committed, CommittedAppend, Conditional, Cut,
+    History, Listener, LocalRetention, Log, LogCore, LogEvent, LogSlice, NewRecord, NoteFirstFlush,
+    OffloadedPrefix, OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport,
+    RetentionReport, Role, SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
 };
 pub use producer_state::{EndMarker, OpenTransaction, ProducerSummary, VerificationGuard};
 pub use salvage::{Kept, SalvageFile, SalvagedPiece, SoundBatches};

@@ -70,9 +70,10 @@ pub(crate) use stream::Stream;
 
 use crate::config::LogConfig;
 use crate::disk::{DirLock, Disk};
+use crate::env::LogEnv;
 use crate::error::{Result, StorageError};
 use crate::integrity::ReplicaContext;
-use crate::log::{History, Log, LogCore, LogEnv, RecoveryReport};
+use crate::log::{History, Log, LogCore, RecoveryReport};
 use crate::waits::Ticket;
 use commit::{Pending, Writer};
 use demand::Demand;

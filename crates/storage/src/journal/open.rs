@@ -16,8 +16,8 @@ use super::state::{self, Found, Listed};
 use super::stream::Stream;
 use super::{FOLDER, Journal, JournalCore, JournalOptions, State, WriteGuard};
 use crate::disk::{self, Disk};
+use crate::env::{LogEnv, lock_dir};
 use crate::error::{IoContext, Result};
-use crate::log::{LogEnv, lock_dir};
 
 /// What the owner of a data folder knows of its last use. The owner keeps that in a *guard*: a file outside the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

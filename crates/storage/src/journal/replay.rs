@@ -19,8 +19,8 @@ use super::frame::{self, Entry};
 use super::state::{self, Listed};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::env::LogEnv;
 use crate::error::{IoContext, Result, StorageError};
-use crate::log::LogEnv;
 use crate::segment::log_file_name;
 use crate::zeros;
 

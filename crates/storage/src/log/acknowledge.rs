@@ -1,6 +1,5 @@
 //! Waiting until an append is acknowledged, with or without an async runtime.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use std::thread::{self, Thread};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::notifier::WaiterKey;
 use super::sync::{SHORTAGE_PAUSE, may_repeat};
 use super::{Appended, LogCore};
 use crate::error::{Result, StorageError};
@@ -48,57 +48,6 @@ impl Truncations {
     }
 }
 
-/// Pending acknowledgements, by the durable end, or the high watermark, that each needs.
-#[derive(Default)]
-pub(super) struct Waiters {
-    inner: Mutex<Registered>,
-}
-
-#[derive(Default)]
-struct Registered {
-    /// By the durable end that is needed; the counter tells equal ones apart.
-    wakers: BTreeMap<(i64, u64), Waker>,
-    counter: u64,
-}
-
-pub(super) type WaiterKey = (i64, u64);
-
-impl Waiters {
-    pub(super) fn register(&self, durable_end: i64, waker: Waker) -> WaiterKey {
-        let mut inner = self.inner.lock();
-        inner.counter += 1;
-        let key = (durable_end, inner.counter);
-        inner.wakers.insert(key, waker);
-        key
-    }
-
-    pub(super) fn remove(&self, key: WaiterKey) {
-        self.inner.lock().wakers.remove(&key);
-    }
-
-    /// Wakes those that need at most `durable_end`.
-    pub(super) fn wake(&self, durable_end: i64) {
-        let woken = {
-            let mut inner = self.inner.lock();
-            if inner
-                .wakers
-                .first_key_value()
-                .is_none_or(|(key, _)| key.0 > durable_end)
-            {
-                return;
-            }
-            let rest = inner.wakers.split_off(&(durable_end, u64::MAX));
-            std::mem::replace(&mut inner.wakers, rest)
-        };
-        woken.into_values().for_each(Waker::wake);
-    }
-
-    pub(super) fn wake_all(&self) {
-        let woken = std::mem::take(&mut self.inner.lock().wakers);
-        woken.into_values().for_each(Waker::wake);
-    }
-}
-
 /// Resolves when an append is acknowledged by the log's flush policy. Needs no particular async
 /// runtime; a thread may call [`Acknowledged::wait`] instead of polling.
 #[must_use = "an append is not acknowledged before this resolves"]
@@ -133,7 +82,7 @@ impl Future for Acknowledged {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
         if let Some(key) = self.key.take() {
-            self.log.durability.waiters.remove(key);
+            self.log.context.notifier().flush_waiters().remove(key);
         }
         let (last_offset, truncations) = (self.last_offset, self.truncations);
         let needed = self.log.durable_end_needed(last_offset);
@@ -146,19 +95,20 @@ impl Future for Acknowledged {
             if is_durable {
                 return Some(Ok(()));
             }
-            log.check_open().err().map(Err)
+            log.context.check_open().err().map(Err)
         };
         if let Some(result) = done(&self.log) {
             return Poll::Ready(result);
         }
         let key = self
             .log
-            .durability
-            .waiters
+            .context
+            .notifier()
+            .flush_waiters()
             .register(needed, context.waker().clone());
         // Check again: a flush that ended before the registration did not wake this waiter.
         if let Some(result) = done(&self.log) {
-            self.log.durability.waiters.remove(key);
+            self.log.context.notifier().flush_waiters().remove(key);
             return Poll::Ready(result);
         }
         self.key = Some(key);
@@ -173,7 +123,7 @@ impl Future for Acknowledged {
 impl Drop for Acknowledged {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
-            self.log.durability.waiters.remove(key);
+            self.log.context.notifier().flush_waiters().remove(key);
         }
     }
 }
@@ -204,7 +154,7 @@ impl LogCore {
     }
 
     fn durable_end_needed(&self, last_offset: i64) -> i64 {
-        self.config.load().flush.durable_end_for(last_offset)
+        self.context.config().flush.durable_end_for(last_offset)
     }
 
     fn is_acknowledged(&self, last_offset: i64) -> bool {
@@ -244,7 +194,7 @@ impl LogCore {
     /// while the others sleep.
     pub(super) fn wait_acknowledged(&self, last_offset: i64, truncations: u64) -> Result<()> {
         // The only thread of a simulation cannot wait for the writer of the journal.
-        if matches!(self.env.threads, Threads::System) && self.request_entry_at_once() {
+        if matches!(self.context.threads(), Threads::System) && self.request_entry_at_once() {
             return block_on(self.wait_for(last_offset, truncations));
         }
         let mut busy = self.durability.group.busy.lock();
@@ -263,9 +213,9 @@ impl LogCore {
             match result {
                 // The record is in the log and will be on the disk. A caller that got an error now would find the
                 // record there later.
-                Err(error) if may_repeat(&error) && self.offline_reason().is_none() => {
+                Err(error) if may_repeat(&error) && self.context.offline_reason().is_none() => {
                     drop(busy);
-                    if !self.env.threads.sleep(SHORTAGE_PAUSE) {
+                    if !self.context.threads().sleep(SHORTAGE_PAUSE) {
                         return Err(error);
                     }
                     busy = self.durability.group.busy.lock();

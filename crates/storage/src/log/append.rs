@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::integrity::Operation;
+use super::notifier::Operation;
 use super::outgoing::{Outgoing, follower_offset, split_batches};
 use super::places::BatchPlace;
 use super::transactions::position_of;
@@ -77,7 +77,7 @@ impl LogCore {
 
     /// Requests a flush if the policy is `always`, where each append waits for one.
     pub(super) fn flush_if_waited_for(&self) {
-        if self.config.load().flush == FlushPolicy::Always {
+        if self.context.flushes_always() {
             self.request_flush();
         }
     }
@@ -90,12 +90,12 @@ impl LogCore {
         mode: AppendMode,
         allowed: impl FnOnce(&WriterState) -> Result<()>,
     ) -> Result<Appended> {
-        self.check_open()?;
+        self.context.check_open()?;
         let mut writer = self.writer.lock();
         // The log may have been closed or failed while we waited for the lock, or have got another leader.
-        self.check_open()?;
+        self.context.check_open()?;
         // Read under the lock: no append may be buffered after a change of the policy has drained the buffer.
-        let config = self.config.load();
+        let config = self.context.config();
         for frame in &frames {
             if frame.len() > config.segment_bytes {
                 return Err(StorageError::TooLarge {
@@ -122,9 +122,9 @@ impl LogCore {
             frame.assign(base, mode);
             next = frame.last_offset + 1;
         }
-        let now_ms = self.now_ms();
+        let now_ms = self.context.now_ms();
         self.write_frames(&mut writer, &config, &frames, now_ms)
-            .inspect_err(|error| self.report_failure(Operation::Write, error))?;
+            .inspect_err(|error| self.context.report_failure(Operation::Write, error))?;
         self.publish(&mut writer, &config, &frames, now_ms);
         let appended = self.summary(&frames, mode);
         self.after_append(writer, &config, appended.last_offset);
@@ -202,12 +202,12 @@ impl LogCore {
         let bytes = frames.iter().map(Outgoing::len).sum();
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
         if config.cleanup.compact {
-            let compacted = &self.env.shared.appended_to_compacted;
+            let compacted = &self.context.env().shared.appended_to_compacted;
             compacted.fetch_add(bytes, Ordering::Relaxed);
         }
         let most = config.max_producers as usize;
         if most > 0 && writer.producers.evict(most) > 0 {
-            tracing::debug!(dir = %self.dir.display(), most, "evicted the producers that were idle longest");
+            tracing::debug!(dir = %self.context.dir().display(), most, "evicted the producers that were idle longest");
         }
         let is_buffered = config.flush == FlushPolicy::Always;
         self.move_end_past(writer, &completed.unwrap_or_default(), frames, is_buffered);
@@ -305,9 +305,13 @@ impl LogCore {
             self.close_excess_files();
         }
         if self.is_replicated() {
-            self.tell(LogEvent::End(last_offset + 1));
+            self.context
+                .notifier()
+                .notify(LogEvent::End(last_offset + 1));
         } else if config.flush != FlushPolicy::Always {
-            self.tell(LogEvent::HighWatermark(last_offset + 1));
+            self.context
+                .notifier()
+                .notify(LogEvent::HighWatermark(last_offset + 1));
         }
     }
 }

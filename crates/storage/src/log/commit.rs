@@ -11,9 +11,10 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use super::acknowledge::WaiterKey;
+use super::ends::LogEnds;
+use super::notifier::WaiterKey;
 use super::places::BatchPlace;
-use super::{Acknowledged, Appended, LogCore, LogEnds, LogEvent, LogPosition, Role};
+use super::{Acknowledged, Appended, LogCore, LogEvent, LogPosition, Role};
 use crate::config::FlushPolicy;
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
@@ -171,7 +172,7 @@ impl LogCore {
 
     /// The flush policy of [`Self::config`], without the cost of a counted reference.
     pub fn flush_policy(&self) -> FlushPolicy {
-        self.config.load().flush
+        self.context.config().flush
     }
 
     /// Records that all offsets before `offset` are committed, and returns the high watermark. It never falls, and stays within
@@ -202,8 +203,13 @@ impl LogCore {
         }
         drop(ends);
         let high_watermark = self.high_watermark();
-        self.commit_waiters.wake(high_watermark);
-        self.tell(LogEvent::HighWatermark(high_watermark));
+        self.context
+            .notifier()
+            .commit_waiters()
+            .wake(high_watermark);
+        self.context
+            .notifier()
+            .notify(LogEvent::HighWatermark(high_watermark));
         Ok(high_watermark)
     }
 
@@ -272,12 +278,17 @@ impl CommittedAppend {
             }
             return Some(Err(RecordError::NotLeader { epoch }.into()));
         }
-        log.check_open().err().map(Err)
+        log.context.check_open().err().map(Err)
     }
 
     fn unregister(&mut self) {
         if let Some(key) = self.key.take() {
-            self.local.log.commit_waiters.remove(key);
+            self.local
+                .log
+                .context
+                .notifier()
+                .commit_waiters()
+                .remove(key);
         }
     }
 }
@@ -293,7 +304,7 @@ impl Future for CommittedAppend {
             }
             // Register before the second check, so that a later change of the high watermark or of the role wakes this future.
             let needed = self.local.last_offset + 1;
-            let waiters = &self.local.log.commit_waiters;
+            let waiters = self.local.log.context.notifier().commit_waiters();
             self.key = Some(waiters.register(needed, context.waker().clone()));
             if let Some(result) = self.look() {
                 self.unregister();

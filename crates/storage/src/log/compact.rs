@@ -62,7 +62,7 @@ impl LogCore {
     /// # Errors
     /// An I/O error while timestamps are looked up.
     pub fn cleanable(&self, now_ms: i64) -> Result<Cleanable> {
-        let config = self.config.load();
+        let config = self.context.config();
         let segments = self.segments.load();
         let (log_start, compacted_before) = (self.local_start_offset(), self.compacted_before());
         // Of the segments before it, which may be many, only the size matters.
@@ -160,7 +160,7 @@ impl LogCore {
         let Some(_only_one) = self.compacted.compacting.try_lock() else {
             return Ok(CompactionReport::default());
         };
-        self.check_open()?;
+        self.context.check_open()?;
         let mut report = CompactionReport {
             compacted_before: self.compacted_before(),
             ..CompactionReport::default()
@@ -174,7 +174,7 @@ impl LogCore {
                 report.end = CompactionEnd::Interrupted;
                 Ok(report)
             }
-            Err(Stop::Failed(error)) => self.offline_on_failed_sync(Err(error)),
+            Err(Stop::Failed(error)) => self.context.offline_on_failed_sync(Err(error)),
         }
     }
 
@@ -186,7 +186,7 @@ impl LogCore {
         keeps_tombstones: bool,
     ) -> Result<Option<(Run<'a>, Vec<Input>)>> {
         let truncations = self.truncations();
-        let config = self.config.load_full();
+        let config = self.context.config_full();
         let range = self.cleanable(times.now_ms)?;
         if range.dirty_bytes == 0 {
             return Ok(None);
@@ -232,8 +232,8 @@ impl LogCore {
         let stopped = Cell::new(false);
         let go_on = |bytes| self.go_on(meter, bytes, &stopped);
         let pass = Pass {
-            disk: &self.env.disk,
-            dir: &self.dir,
+            disk: &self.context.env().disk,
+            dir: self.context.dir(),
             index_interval_bytes: run.config.index_interval_bytes,
             go_on: &go_on,
             reads_ahead: Cell::new(false),
@@ -276,7 +276,7 @@ impl LogCore {
         };
         let aborted = self.aborted_transactions(0, run.range.end)?;
         let mut transactions = Transactions::new(aborted);
-        let mut discard = Discard::new(&self.env.threads);
+        let mut discard = Discard::new(self.context.threads());
         let mut old = Vec::new();
         while let Some(first) = inputs.first() {
             // Delete replaced segments along the way: space comes back early, and one large delete at the
@@ -357,7 +357,7 @@ impl LogCore {
         let base = inputs[0].segment.base_offset();
         let remove_unfinished = || {
             // Frees the space now. If that fails, the next open removes the file.
-            let _ = self.env.disk.remove_file(&pass.cleaned_path(base));
+            let _ = self.context.disk().remove_file(&pass.cleaned_path(base));
         };
         let rewritten = pass.rewrite(inputs, limits, rules, transactions, report);
         let rewritten = rewritten.map_err(|error| {
@@ -392,7 +392,7 @@ impl LogCore {
         aborted: &[AbortedTransaction],
     ) -> Result<bool> {
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         let swap = Swap {
             base: old[0].segment.base_offset(),
             end: old[old.len() - 1].end,
@@ -417,13 +417,13 @@ impl LogCore {
         }
         // Open everything before the first step, so that the swap never fails half way for want of a file
         // descriptor.
-        let (disk, dir) = (&*self.env.disk, &*self.dir);
+        let (disk, dir) = (self.context.disk(), self.context.dir());
         let folder = disk::open_dir(disk, dir)?;
         let mut manifest = self.manifest.lock();
         let manifest = manifest.open(disk, dir, || self.sealed_before(checkpoint.segment))?;
         let path = old[0].segment.path().to_path_buf();
         let new = Segment::replacing(
-            &self.env.disk,
+            &self.context.env().disk,
             path,
             written.index,
             written.file,
@@ -451,7 +451,7 @@ impl LogCore {
         });
         if let Err(error) = finished {
             // File names and segments in memory do not match any more. The next open finishes the swap.
-            self.go_offline(&error);
+            self.context.go_offline(&error);
             return Err(error);
         }
         new.unpin();
@@ -498,7 +498,7 @@ impl LogCore {
     /// Decides what an error means: if the segments were truncated or deleted during the run, it is no
     /// damage, and the run just stops.
     fn blame(&self, run: &Run<'_>, inputs: &[Input], error: StorageError) -> Stop {
-        if self.check_open().is_ok() && !self.is_undisturbed(run, inputs) {
+        if self.context.check_open().is_ok() && !self.is_undisturbed(run, inputs) {
             Stop::Interrupted
         } else {
             Stop::Failed(error)
@@ -508,7 +508,7 @@ impl LogCore {
     /// Saves how far the log is compacted, in the checkpoint and in memory.
     fn note_compacted(&self, run: &Run<'_>, before: i64) -> Result<(), Stop> {
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         if self.truncations() != run.truncations {
             return Err(Stop::Interrupted);
         }
@@ -532,17 +532,17 @@ impl LogCore {
             Duration::ZERO
         };
         loop {
-            self.check_open()?;
+            self.context.check_open()?;
             if meter.is_stopped() {
                 stopped.set(true);
                 return Err(StorageError::Closed {
-                    dir: self.dir.clone(),
+                    dir: self.context.dir().to_path_buf(),
                 });
             }
             if wait.is_zero() {
                 return Ok(meter.reads_ahead());
             }
-            if !self.env.threads.sleep(wait.min(PAUSE)) {
+            if !self.context.threads().sleep(wait.min(PAUSE)) {
                 return Ok(meter.reads_ahead());
             }
             // The throttle may have changed meanwhile.

@@ -62,7 +62,7 @@ impl Compacted {
 impl LogCore {
     /// Whether compaction may have removed `offset`. If it is missing otherwise, the log is damaged.
     pub(super) fn may_have_holes(&self, offset: i64) -> bool {
-        self.config.load().cleanup.compact
+        self.context.config().cleanup.compact
             || offset < self.compacted.holes_before.load(Ordering::Acquire)
     }
 
@@ -113,7 +113,7 @@ impl LogCore {
     /// Notes durably that offsets before `holes_before` may be missing, and tombstones and markers before `deleted_before`.
     pub(super) fn note_holes(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         if holes_before > checkpoint.holes_before {
             // Otherwise recovery would take the lost end of a sealed segment for a gap of compaction.
             self.flush()?;

@@ -60,8 +60,8 @@ impl LogCore {
     /// # Errors
     /// As [`crate::LogCore::append_batches`].
     pub fn append_records_unacknowledged(&self, records: &[NewRecord<'_>]) -> Result<Appended> {
-        let config = self.config.load();
-        let now_ms = self.now_ms();
+        let config = self.context.config();
+        let now_ms = self.context.now_ms();
         let frames = match config.format {
             Format::V2 => vec![self.encode_batch(records, now_ms)?],
             Format::V1 => encode_messages(records, now_ms, &config)?,
@@ -80,7 +80,7 @@ impl LogCore {
     }
 
     fn encode_batch(&self, records: &[NewRecord<'_>], now_ms: i64) -> Result<Outgoing> {
-        let config = self.config.load();
+        let config = self.context.config();
         let mut builder = BatchBuilder::new().compression(config.compression, None);
         for record in records {
             builder.push(

@@ -74,7 +74,7 @@ impl LogCore {
         }
         let mut pending = self.first_flush.note.lock();
         let Some(note) = &*pending else { return Ok(()) };
-        checkpoint::sync_first(&*self.env.disk, &self.dir)?;
+        checkpoint::sync_first(self.context.disk(), self.context.dir())?;
         note()?;
         *pending = None;
         self.first_flush.is_pending.store(false, Ordering::Release);

@@ -22,9 +22,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::ends::LogEnds;
 use super::outgoing::Outgoing;
 use super::places::RecentBatches;
-use super::{LogCore, LogEnds, LogPosition, WriterState};
+use super::{LogCore, LogPosition, WriterState};
 use crate::checkpoint::{self, Checkpoint};
 use crate::config::FlushPolicy;
 use crate::error::Result;
@@ -233,7 +234,7 @@ impl LogCore {
         let bytes = ends.end.position.saturating_sub(ends.durable.position);
         ends.end.segment == ends.durable.segment
             && (1..=link.journal.sizes.max_entry_bytes as u64 / 2).contains(&bytes)
-            && self.config.load().flush == FlushPolicy::Always
+            && self.context.flushes_always()
     }
 
     /// Notes that a direct flush begins. After a small one the appends are buffered, because the next flush is probably small, too.
@@ -257,14 +258,14 @@ impl LogCore {
         if is_enrolled || link.journal.mode() != Mode::Open {
             return;
         }
-        let now_ms = self.env.threads.now().as_millis() as u64;
+        let now_ms = self.context.threads().now().as_millis() as u64;
         let queue = |from_ms| (from_ms <= now_ms).then_some(u64::MAX);
         if link
             .enrolls_from_ms
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, queue)
             .is_ok()
         {
-            self.env.flusher.submit(self.this.clone(), Work::Enroll);
+            self.context.submit(Work::Enroll);
         }
     }
 
@@ -273,9 +274,9 @@ impl LogCore {
         let Some(link) = &self.journal else {
             return Ok(());
         };
-        let enrolled = self.offline_on_failed_sync(self.enroll_in(link));
+        let enrolled = self.context.offline_on_failed_sync(self.enroll_in(link));
         let pause_ms = if enrolled.is_ok() { 0 } else { ENROLL_PAUSE_MS };
-        let now_ms = self.env.threads.now().as_millis() as u64;
+        let now_ms = self.context.threads().now().as_millis() as u64;
         link.enrolls_from_ms
             .store(now_ms + pause_ms, Ordering::Release);
         enrolled
@@ -284,14 +285,14 @@ impl LogCore {
     fn enroll_in(&self, link: &JournalLink) -> Result<()> {
         // Truncations hold this lock, so only the end of the log can withdraw an id meanwhile.
         let mut checkpoint = self.checkpoint.lock();
-        if self.check_open().is_err() || self.ends.lock().enrolled.is_some() {
+        if self.context.check_open().is_err() || self.ends.lock().enrolled.is_some() {
             return Ok(());
         }
         if link.stored.lock().is_some() {
             // A truncation has withdrawn the old id and then failed. Its entries stop counting now.
             self.flush()?;
         }
-        let folder = link.journal.expect_folder_name(&self.dir)?;
+        let folder = link.journal.expect_folder_name(self.context.dir())?;
         let stream = link.journal.new_stream(folder, self.this.clone());
         let next = Checkpoint {
             clean: false,
@@ -314,7 +315,7 @@ impl LogCore {
             enrolled.begin_buffer(ends.end, true);
         }
         // Checked under `ends`: a close that comes later finds the id, and withdraws it.
-        if self.check_open().is_ok() {
+        if self.context.check_open().is_ok() {
             ends.enrolled = Some(enrolled);
         }
         Ok(())
@@ -344,7 +345,7 @@ impl LogCore {
             return Ok(());
         }
         self.note_first_flush()?;
-        checkpoint::write_with_stream(&*self.env.disk, &self.dir, &next, id)?;
+        checkpoint::write_with_stream(self.context.disk(), self.context.dir(), &next, id)?;
         *current = next;
         if let Some(link) = &self.journal {
             *link.stored.lock() = stream;
@@ -447,7 +448,7 @@ impl LogCore {
         }
         let is_overstated = is_planted(JournalFault::AcknowledgedBeyondEntry);
         let end = if is_overstated { ends.end } else { taken.end };
-        let is_newer = end.offset > ends.durable.offset && self.offline_reason().is_none();
+        let is_newer = end.offset > ends.durable.offset && self.context.offline_reason().is_none();
         if is_newer {
             debug_assert!(
                 !stream.is_released(),
@@ -484,7 +485,7 @@ impl LogCore {
 
     /// Syncs the segments, so that the journal can free the entries that it has so far.
     pub(crate) fn sync_journaled(&self) -> Result<()> {
-        self.check_open()?;
+        self.context.check_open()?;
         self.flush()
     }
 

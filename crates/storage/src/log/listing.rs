@@ -24,7 +24,7 @@ impl LogCore {
         if sealed.is_empty() && manifest.is_whole() {
             return Ok(());
         }
-        let (disk, dir) = (&*self.env.disk, &*self.dir);
+        let (disk, dir) = (self.context.disk(), self.context.dir());
         let summaries: Vec<_> = sealed.iter().map(|segment| segment.summary()).collect();
         let manifest = manifest.open(disk, dir, || self.sealed_before(current.segment))?;
         manifest.add_sealed(&summaries)
@@ -38,8 +38,8 @@ impl LogCore {
             return;
         }
         let segments = self.sealed_before(current.segment);
-        if let Err(error) = manifest.write(&*self.env.disk, &self.dir, segments) {
-            tracing::warn!(event = "log_upkeep_failed", dir = %self.dir.display(), %error, "cannot clean up the manifest");
+        if let Err(error) = manifest.write(self.context.disk(), self.context.dir(), segments) {
+            tracing::warn!(event = "log_upkeep_failed", dir = %self.context.dir().display(), %error, "cannot clean up the manifest");
         }
     }
 }

@@ -41,10 +41,12 @@
 
 mod acknowledge;
 mod append;
+mod close;
 mod commit;
 mod compact;
 mod compacted;
 mod conditional;
+mod context;
 mod embedded;
 mod ends;
 mod gaps;
@@ -53,6 +55,7 @@ pub mod integrity;
 mod journaled;
 mod lifecycle;
 mod listing;
+mod notifier;
 mod offload;
 mod open;
 mod outgoing;
@@ -74,9 +77,9 @@ mod zeros;
 
 use std::fmt;
 use std::ops::Deref;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -87,6 +90,7 @@ pub use commit::CommittedAppend;
 pub use conditional::Conditional;
 pub use embedded::NewRecord;
 pub use history::{History, NoteFirstFlush};
+pub use notifier::{Listener, LogEvent};
 pub use offload::{LocalRetention, OffloadedPrefix, OffloadedSegment, Overdue};
 pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
 pub use report::{Cut, RecoveryReport, Truncation};
@@ -102,119 +106,21 @@ pub(crate) use snapshots::read_snapshot;
 
 use crate::checkpoint::Checkpoint;
 use crate::config::{FlushPolicy, LogConfig};
-use crate::disk::{BoundedDisk, DirLock, Disk, RealDisk};
-use crate::error::{IoContext, Result, StorageError};
-use crate::flush::Flusher;
+use crate::env::LogEnv;
+use crate::error::Result;
 use crate::leader_epoch::LeaderEpochs;
 use crate::manifest::Manifest;
 use crate::producer_state::{ProducerStates, ProducerSummary};
 use crate::segment::{IndexPace, Segment, SegmentList};
-use crate::threads::Threads;
-use acknowledge::Waiters;
 use compacted::Compacted;
-use ends::{Ends, LogEnds};
+use context::LogContext;
+use ends::Ends;
 use history::FirstFlush;
 use journaled::JournalLink;
-use lifecycle::Lifecycle;
 use role::Leadership;
 use snapshots::Snapshots;
 use starts::Starts;
 use sync::Durability;
-
-/// Returns the time of day, in Unix ms.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
-
-/// The file system, threads and clock that logs use; shared by all logs of a process.
-#[derive(Clone)]
-pub struct LogEnv {
-    /// The file system.
-    pub disk: Arc<dyn Disk>,
-    /// The flushing threads.
-    pub flusher: Arc<Flusher>,
-    /// The clock.
-    pub clock: Clock,
-    /// Starts background threads, and tells the monotonic time.
-    pub threads: Threads,
-    /// Whether each log locks its own folder; a broker locks the data directory instead.
-    pub take_lock: bool,
-    /// Switches and counters that all logs share, so that their owner need not visit each log.
-    pub shared: Arc<SharedByLogs>,
-}
-
-/// Switches and counters that all logs share.
-#[derive(Debug, Default)]
-pub struct SharedByLogs {
-    /// Whether appends do without zeros ahead of them: for a disk that is nearly full.
-    pub saves_space: AtomicBool,
-    /// Bytes appended to logs whose policy is to compact.
-    pub appended_to_compacted: AtomicU64,
-}
-
-impl LogEnv {
-    /// The real file system and clock, and a pool of at most 16 flushing threads.
-    pub fn real() -> Self {
-        Self::with_flusher_threads(16)
-    }
-
-    /// As [`Self::real`], with another bound on the flushing threads.
-    pub fn with_flusher_threads(max_threads: usize) -> Self {
-        Self {
-            disk: Arc::new(BoundedDisk::new(Arc::new(RealDisk))),
-            flusher: Arc::new(Flusher::new(max_threads)),
-            clock: Arc::new(system_time_ms),
-            threads: Threads::System,
-            take_lock: true,
-            shared: Arc::default(),
-        }
-    }
-}
-
-impl fmt::Debug for LogEnv {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogEnv")
-            .field("disk", &self.disk)
-            .finish_non_exhaustive()
-    }
-}
-
-/// The system clock, Unix ms.
-#[expect(clippy::disallowed_methods, reason = "this is the seam")]
-pub fn system_time_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
-}
-
-/// Locks a folder for this process, by a lock on the file `.lock` in it.
-///
-/// # Errors
-/// [`StorageError::Locked`] when another process or `Log` has it.
-pub fn lock_dir(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>> {
-    let path = dir.join(crate::disk::LOCK_FILE);
-    match disk.try_lock(&path).context("lock", &path)? {
-        Some(lock) => Ok(lock),
-        None => Err(StorageError::Locked {
-            dir: dir.to_path_buf(),
-        }),
-    }
-}
-
-/// An event that a log reports to its listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogEvent {
-    /// Records before this offset are acknowledged and can be read. The last stable offset never moves
-    /// without this event. It is also sent when the log start rises.
-    HighWatermark(i64),
-    /// Records before this offset are in a replicated log: followers can get them.
-    End(i64),
-    /// Records before this offset of a replicated log are on its disk: the leader may be able to commit more.
-    Durable(i64),
-    /// The log went offline; reads of what is acknowledged still work where the disk lets them.
-    Offline,
-}
-
-/// Called on each [`LogEvent`]. It must return quickly, and must not call methods that write: the thread
-/// that calls it may hold locks.
-pub type Listener = Arc<dyn Fn(LogEvent) + Send + Sync>;
 
 /// State of the writer, guarded by the `writer` lock.
 pub(crate) struct WriterState {
@@ -275,26 +181,23 @@ impl Drop for Log {
 
 /// The log itself. [`Log`], the flushing threads and pending acknowledgements share it.
 pub struct LogCore {
-    lifecycle: Lifecycle,
-    config: ArcSwap<LogConfig>,
+    context: LogContext,
     /// A copy for readers. It changes only while `writer` is locked.
     leadership: ArcSwap<Leadership>,
     segments: ArcSwap<SegmentList>,
-    listener: OnceLock<Listener>,
-    failure_listener: OnceLock<integrity::FailureListener>,
+
     this: Weak<LogCore>,
     journal: Option<JournalLink>,
     starts: Starts,
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
-    env: LogEnv,
+
     ends: Ends,
     writer: Mutex<WriterState>,
-    /// Those that wait for the high watermark of a replicated log.
-    commit_waiters: Waiters,
+
     durability: Durability,
     compacted: Compacted,
-    dir: PathBuf,
+
     /// Value of `appended_bytes` when retention last ran.
     appended_before: AtomicU64,
     /// The checkpoint as it was last written.
@@ -310,7 +213,7 @@ pub struct LogCore {
 impl fmt::Debug for LogCore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Log")
-            .field("dir", &self.dir)
+            .field("dir", &self.context.dir())
             .field("start", &self.log_start_offset())
             .field("end", &self.log_end_offset())
             .finish_non_exhaustive()
@@ -332,7 +235,7 @@ impl Log {
 impl LogCore {
     /// The folder.
     pub fn dir(&self) -> &Path {
-        &self.dir
+        self.context.dir()
     }
 
     /// First offset of the log. It can be read, unless it is before [`Self::local_start_offset`].
@@ -358,8 +261,7 @@ impl LogCore {
     /// First offset that is not committed. In a log without replicas the durable end under
     /// [`FlushPolicy::Always`], the log end otherwise; else see [`Self::advance_high_watermark`].
     pub fn high_watermark(&self) -> i64 {
-        self.ends
-            .acknowledged(|| self.config.load().flush == FlushPolicy::Always)
+        self.ends.acknowledged(|| self.context.flushes_always())
     }
 
     /// Another name of [`Self::high_watermark`].
@@ -367,9 +269,13 @@ impl LogCore {
         self.high_watermark()
     }
 
-    /// Sets [`SharedByLogs::saves_space`] for all logs of this log's [`LogEnv`].
+    /// Sets [`crate::SharedByLogs::saves_space`] for all logs of this log's [`LogEnv`].
     pub fn save_space(&self, on: bool) {
-        self.env.shared.saves_space.store(on, Ordering::Relaxed);
+        self.context
+            .env()
+            .shared
+            .saves_space
+            .store(on, Ordering::Relaxed);
     }
 
     /// Bytes of all segments, indexes not counted.
@@ -400,7 +306,7 @@ impl LogCore {
 
     /// The settings in force.
     pub fn config(&self) -> Arc<LogConfig> {
-        self.config.load_full()
+        self.context.config_full()
     }
 
     /// Changes the settings; they take effect with the next append, flush or retention run.
@@ -409,11 +315,11 @@ impl LogCore {
     /// [`StorageError::InvalidConfig`], or an I/O error; the old settings stay.
     pub fn set_config(&self, config: LogConfig) -> Result<()> {
         config.validate()?;
-        if config.flush == FlushPolicy::Always && self.config.load().flush != FlushPolicy::Always {
+        if config.flush == FlushPolicy::Always && !self.context.flushes_always() {
             // The high watermark must not fall back to an old durable end.
             self.flush()?;
         }
-        if self.config.load().cleanup.compact && !config.cleanup.compact {
+        if self.context.config().cleanup.compact && !config.cleanup.compact {
             // Compaction stops here, but offsets that it removed stay missing. Without this note, recovery
             // would take the gaps for damage.
             self.note_holes(self.log_end_offset(), 0)?;
@@ -424,11 +330,11 @@ impl LogCore {
                 // This policy acknowledges the buffered records without a flush, and they must survive a kill.
                 self.drain_for_append(&writer.active)?;
             }
-            self.config.store(Arc::new(config));
+            self.context.set_config(config);
         }
         self.tell_segments_of_holes();
         // Waiters under the old policy must check the new one, which may require a flush or none.
-        self.wake_all_waiters();
+        self.context.notifier().wake_all();
         self.request_flush();
         Ok(())
     }
@@ -440,7 +346,7 @@ impl LogCore {
 
     /// Sets the listener. Only the first call has an effect.
     pub fn subscribe(&self, listener: Listener) {
-        let _ = self.listener.set(listener);
+        self.context.notifier().set_listener(listener);
     }
 
     /// The producers with idempotence state, by id.
@@ -474,21 +380,5 @@ impl LogCore {
     /// When the producer wrote last that [`Self::expire_producers`] will forget next (Unix ms).
     pub fn oldest_producer_ms(&self) -> Option<i64> {
         self.writer.lock().producers.idle_since_ms()
-    }
-
-    fn now_ms(&self) -> i64 {
-        (self.env.clock)()
-    }
-
-    /// Wakes all futures that wait for a flush or a commit, so that they check again.
-    fn wake_all_waiters(&self) {
-        self.durability.waiters.wake_all();
-        self.commit_waiters.wake_all();
-    }
-
-    fn tell(&self, event: LogEvent) {
-        if let Some(listener) = self.listener.get() {
-            listener(event);
-        }
     }
 }

@@ -128,7 +128,7 @@ impl LogCore {
     /// An I/O error or [`StorageError::Damaged`].
     pub fn overdue(&self, retention: LocalRetention, now_ms: i64) -> Result<Overdue> {
         let checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         let config = LogConfig {
             retention_ms: retention.ms,
             retention_bytes: retention.bytes,
@@ -189,14 +189,14 @@ impl LogCore {
             return Ok(RetentionReport::default());
         }
         if end > self.sealed_end() {
-            self.roll_if_end(&self.config.load_full(), &self.segments.load_full(), end)?;
+            self.roll_if_end(&self.context.config_full(), &self.segments.load_full(), end)?;
         }
         if self.checkpoint.lock().segment < end {
             // Neither a recovery nor the replay of the journal may need the segments.
             self.checkpoint()?;
         }
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         let segments = self.segments.load_full();
         let kept = segments.containing(end.min(checkpoint.segment));
         let local_start = segments[kept].base_offset();
@@ -212,14 +212,15 @@ impl LogCore {
         }
         if !self.snapshots.has(local_start) {
             let snapshot = self.snapshot_at_base(&segments, kept, &checkpoint)?;
-            self.offline_on_failed_sync(self.store_snapshot_at(local_start, &snapshot))?;
+            self.context
+                .offline_on_failed_sync(self.store_snapshot_at(local_start, &snapshot))?;
         }
         let offloaded = Offloaded {
             start: self.log_start_offset(),
             max_timestamp_ms,
         };
         let moved = self.move_starts(local_start, Some(offloaded), &mut checkpoint);
-        self.offline_on_failed_sync(moved)
+        self.context.offline_on_failed_sync(moved)
     }
 
     /// The state of the offloaded records; `None` if there are none.
@@ -228,7 +229,7 @@ impl LogCore {
     /// An I/O error or [`StorageError::Damaged`].
     pub fn offloaded_prefix(&self) -> Result<Option<OffloadedPrefix>> {
         let checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         let Some(offloaded) = checkpoint.offloaded else {
             return Ok(None);
         };
@@ -252,7 +253,7 @@ impl LogCore {
     pub fn reset_after(&self, prefix: &OffloadedPrefix) -> Result<()> {
         let state = prefix.state()?;
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         // An empty log ignores epochs and snapshots behind its end. So the two files count only with the last checkpoint.
         self.reset(prefix.log_start, None, &mut checkpoint)?;
         let snapshot = Snapshot {
@@ -260,9 +261,9 @@ impl LogCore {
             ..Snapshot::default()
         };
         let path = self.snapshot_path(prefix.local_start);
-        let stored = (state.epochs.store(&*self.env.disk, &self.dir))
-            .and_then(|()| replace_file_named(&*self.env.disk, &path, &snapshot.encode()));
-        self.offline_on_failed_sync(stored)?;
+        let stored = (state.epochs.store(self.context.disk(), self.context.dir()))
+            .and_then(|()| replace_file_named(self.context.disk(), &path, &snapshot.encode()));
+        self.context.offline_on_failed_sync(stored)?;
         let offloaded = Offloaded {
             start: prefix.log_start,
             max_timestamp_ms: prefix.max_timestamp_ms,
@@ -305,12 +306,15 @@ impl LogCore {
     }
 
     pub(super) fn write_offloaded_mark(&self) -> Result<()> {
-        replace_file_named(&*self.env.disk, &self.dir.join(MARK), &[])
+        replace_file_named(self.context.disk(), &self.context.dir().join(MARK), &[])
     }
 
     pub(super) fn remove_offloaded_mark(&self) {
         // A mark that stays has an effect only after the loss of the checkpoint, and loses nothing.
-        let _ = self.env.disk.remove_file(&self.dir.join(MARK));
+        let _ = self
+            .context
+            .disk()
+            .remove_file(&self.context.dir().join(MARK));
     }
 
     /// The producers at the base offset of a segment.
@@ -334,7 +338,7 @@ impl LogCore {
 
     fn store_snapshot_at(&self, offset: i64, snapshot: &Snapshot) -> Result<()> {
         let path = self.snapshot_path(offset);
-        replace_file_named(&*self.env.disk, &path, &snapshot.encode())?;
+        replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
         self.snapshots.note(offset);
         Ok(())
     }

@@ -3,28 +3,30 @@
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::acknowledge::Waiters;
+use super::compacted::Compacted;
+use super::context::LogContext;
+use super::ends::Ends;
 use super::history::FirstFlush;
 use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::restore::locate_open_transactions;
+use super::role::Leadership;
 use super::snapshots::{self, Snapshots};
-use super::sync::snapshot_of;
+use super::starts::Starts;
+use super::sync::{Durability, snapshot_of};
 use super::transactions::position_of;
-use super::{
-    Clock, Compacted, Durability, Ends, History, Leadership, Lifecycle, Log, LogCore, LogEnv,
-    LogPosition, Role, Starts, WriterState, lock_dir, offload, truncate,
-};
+use super::{History, Log, LogCore, LogPosition, Role, WriterState, offload, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
+use crate::env::{Clock, LogEnv, lock_dir};
 use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::JournalCore;
@@ -121,10 +123,8 @@ impl Log {
         {
             checkpoint::remove_stream(&**disk, dir)?;
         }
-        let core = Arc::new_cyclic(|this| LogCore {
-            dir: dir.to_path_buf(),
-            env: env.clone(),
-            config: ArcSwap::from_pointee(config),
+        let core = Arc::new_cyclic(|this: &Weak<LogCore>| LogCore {
+            context: LogContext::new(env, dir, config, journal, lock, this.clone()),
             segments: ArcSwap::from_pointee(recovered.segments),
             leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
@@ -133,7 +133,7 @@ impl Log {
             compacted: Compacted::new(&recovered.checkpoint),
             appended_bytes: AtomicU64::new(0),
             appended_before: AtomicU64::new(u64::MAX),
-            commit_waiters: Waiters::default(),
+
             durability: Durability::default(),
             checkpoint: Mutex::new(recovered.checkpoint),
             snapshots: Snapshots::new(recovered.snapshots),
@@ -141,9 +141,7 @@ impl Log {
             first_flush: FirstFlush::new(history),
             journal: journal.map(JournalLink::new),
             manifest: Mutex::new(recovered.manifest),
-            listener: OnceLock::new(),
-            failure_listener: OnceLock::new(),
-            lifecycle: Lifecycle::new(lock),
+
             this: this.clone(),
         });
         let log = Arc::new(Self { core });
@@ -302,8 +300,7 @@ impl Recovery<'_> {
         StorageError::Damaged {
             path: self.dir.join(log_file_name(0)),
             position: 0,
-            reason: "the log had records, but its segments are missing (if its whole directory is missing, restore the directory or delete the topic)"
-                .to_owned(),
+            reason: "the log had records, but its segments are missing (if its whole directory is missing, restore the directory or delete the topic)".to_owned(),
         }
     }
 

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::integrity::{Operation, sound_prefix_len};
+use super::ends::LogEnds;
+use super::integrity::sound_prefix_len;
+use super::notifier::Operation;
 use super::places::BatchPlace;
-use super::{LogCore, LogEnds, LogPosition};
-use crate::config::{FlushPolicy, Format};
+use super::{LogCore, LogPosition};
+use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::planted::{Fault, is_planted};
@@ -175,13 +177,13 @@ impl LogCore {
         }
         let visible = visible_bytes(active, limit);
         if let Some(batch) = remembered.filter(|batch| batch.position + batch.len <= visible) {
-            self.report_unreadable(active);
+            self.context.report_unreadable(active);
             return file_slice(active, batch, visible, max_bytes);
         }
         let Some((segment, frame)) = self.frame_at(segments, from)? else {
             return Ok(LogSlice::empty(from));
         };
-        self.report_unreadable(segment);
+        self.context.report_unreadable(segment);
         let visible = visible_bytes(segment, limit);
         if frame.end() > visible {
             return Ok(LogSlice::empty(from));
@@ -193,7 +195,7 @@ impl LogCore {
     }
 
     fn position_of_limit(&self, ends: &LogEnds, limit: ReadLimit) -> LogPosition {
-        let is_always = || self.config.load().flush == FlushPolicy::Always;
+        let is_always = || self.context.flushes_always();
         match limit {
             ReadLimit::Stable => ends.last_stable(is_always()),
             ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => ends.end,
@@ -250,10 +252,13 @@ impl LogCore {
                 Err(StorageError::Io { .. } | StorageError::Damaged { .. })
                     if !Arc::ptr_eq(&segments, &self.segments.load()) => {}
                 // The files of an abandoned log are closed, which is no failure of the disk.
-                Err(error @ StorageError::Io { .. }) if self.is_abandoned() => {
-                    return self.check_open().and(Err(error));
+                Err(error @ StorageError::Io { .. }) if self.context.lifecycle().is_abandoned() => {
+                    return self.context.check_open().and(Err(error));
                 }
-                result => return result.inspect_err(|it| self.report_failure(Operation::Read, it)),
+                result => {
+                    return result
+                        .inspect_err(|it| self.context.report_failure(Operation::Read, it));
+                }
             }
         }
     }

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use super::{AppendMode, LogCore, LogEvent, LogPosition, WriterState};
-use crate::config::FlushPolicy;
 use crate::error::{Result, StorageError};
 use crate::leader_epoch::EpochStart;
 use crate::planted::{Fault, is_planted};
@@ -222,7 +221,7 @@ impl LogCore {
 
     /// Waits for other replicas from here on. The writer's lock is held.
     fn replicate(&self, before: Role) {
-        let always = self.config.load().flush == FlushPolicy::Always;
+        let always = self.context.flushes_always();
         let start = self.local_start_offset();
         let segments = self.segments.load();
         let start = LogPosition {
@@ -238,8 +237,10 @@ impl LogCore {
 
     /// Wakes all futures that wait for a commit, so that they check the new role.
     fn role_changed(&self) {
-        self.commit_waiters.wake_all();
-        self.tell(LogEvent::HighWatermark(self.high_watermark()));
+        self.context.notifier().commit_waiters().wake_all();
+        self.context
+            .notifier()
+            .notify(LogEvent::HighWatermark(self.high_watermark()));
     }
 }
 

@@ -90,7 +90,7 @@ impl LogCore {
             (self.snapshots).take(|at| Some(at) != checkpoint.snapshot && goes.contains(&at));
         for offset in gone {
             // A file that cannot be removed only takes space; the next open lists it again.
-            let _ = self.env.disk.remove_file(&self.snapshot_path(offset));
+            let _ = self.context.disk().remove_file(&self.snapshot_path(offset));
         }
     }
 
@@ -105,7 +105,7 @@ impl LogCore {
     }
 
     fn read_snapshot(&self, offset: i64) -> Option<Snapshot> {
-        let found = read_snapshot(&*self.env.disk, &self.dir, offset);
+        let found = read_snapshot(self.context.disk(), self.context.dir(), offset);
         if found.is_none() {
             let path = self.snapshot_path(offset);
             tracing::warn!(event = "log_rebuilt", path = %path.display(), "a snapshot of producers cannot be read, an older one is used");

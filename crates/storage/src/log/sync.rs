@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::acknowledge::{FlushGroup, Waiters};
-use super::integrity::Operation;
+use super::acknowledge::FlushGroup;
+use super::ends::LogEnds;
 use super::journaled::BufferId;
-use super::{LogCore, LogEnds, LogEvent, LogPosition, WriterState, snapshots};
+use super::notifier::Operation;
+use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::Checkpoint;
-use crate::config::FlushPolicy;
 use crate::disk::{self, DirHandle, DiskFile, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flush::{FlushQueue, Flushable, Work};
@@ -32,8 +32,6 @@ pub(super) const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
 /// The locks and queues of a log's flushes.
 #[derive(Default)]
 pub(super) struct Durability {
-    /// Those that wait for the durable end.
-    pub(super) waiters: Waiters,
     /// One flush at a time.
     pub(super) flushing: Mutex<()>,
     /// One sync of segments at a time, by a flush or by a roll.
@@ -126,10 +124,10 @@ impl LogCore {
 
     /// As [`Self::flush`], and registers its [waits](crate::DiskWaits) if the policy lets commits wait for flushes.
     pub(super) fn flush_for_commits(&self) -> Result<()> {
-        let is_awaited = self.is_awaited();
+        let is_awaited = self.context.awaits_flushes();
         let guard = self.durability.flushing.try_lock().unwrap_or_else(|| {
             // A checkpoint or a pass of the journal may hang with the lock.
-            let _wait = is_awaited.then(|| self.env.flusher.waits().indirect());
+            let _wait = is_awaited.then(|| self.context.waits().indirect());
             self.durability.flushing.lock()
         });
         self.flush_locked(&guard, is_awaited)
@@ -149,7 +147,7 @@ impl LogCore {
         _flushing: &MutexGuard<'_, ()>,
         is_awaited: bool,
     ) -> Result<Option<Synced>> {
-        self.check_not_abandoned()?;
+        self.context.check_not_abandoned()?;
         let truncations = self.truncations();
         let target = self.flush_target(is_awaited);
         if self.is_synced(target.end.offset) && target.segments.len() == 1 && !target.sync_dir {
@@ -162,26 +160,26 @@ impl LogCore {
                 // durable.
                 self.put_back(target);
                 if !may_repeat(&error) {
-                    self.go_offline(&error);
+                    self.context.go_offline(&error);
                 }
                 return Err(error);
             }
         };
-        let started = self.env.threads.now();
+        let started = self.context.threads().now();
         let result = self.sync_target(&target, &open).and_then(|()| {
             let has_syncs = is_awaited && self.first_flush.is_pending();
-            let _wait = has_syncs.then(|| self.env.flusher.waits().indirect());
+            let _wait = has_syncs.then(|| self.context.waits().indirect());
             self.note_first_flush()
         });
-        let elapsed = self.env.threads.now().saturating_sub(started);
-        self.env.flusher.report(elapsed, result.is_ok());
+        let elapsed = self.context.threads().now().saturating_sub(started);
+        self.context.env().flusher.report(elapsed, result.is_ok());
         if let Err(error) = result {
             if error.is_shortage() {
                 // The owner could not note the first flush, so the flush does not count yet. The next one
                 // syncs all of it again.
                 self.put_back(target);
             } else {
-                self.go_offline(&error);
+                self.context.go_offline(&error);
             }
             return Err(error);
         }
@@ -227,18 +225,25 @@ impl LogCore {
     /// Wakes the appends that the durable end has passed, and informs the listener.
     pub(super) fn report_durable(&self, _reporting: &MutexGuard<'_, ()>) {
         let durable_end = self.durable_end();
-        self.durability.waiters.wake(durable_end);
+        self.context.notifier().flush_waiters().wake(durable_end);
         if self.is_replicated() {
-            self.tell(LogEvent::Durable(durable_end));
-        } else if self.config.load().flush == FlushPolicy::Always {
-            self.tell(LogEvent::HighWatermark(durable_end));
+            self.context
+                .notifier()
+                .notify(LogEvent::Durable(durable_end));
+        } else if self.context.flushes_always() {
+            self.context
+                .notifier()
+                .notify(LogEvent::HighWatermark(durable_end));
         }
     }
 
     /// The first half of a flush in a simulation. The second half follows as work of its own, so that records are
     /// appended in between. On a flusher thread that happens by itself.
     fn flush_in_halves(&self) -> (Result<()>, Option<Work>) {
-        let synced = self.sync_appended(&self.durability.flushing.lock(), self.is_awaited());
+        let synced = self.sync_appended(
+            &self.durability.flushing.lock(),
+            self.context.awaits_flushes(),
+        );
         let next = match &synced {
             Ok(Some(_)) => Some(Work::Acknowledge),
             Ok(None) | Err(_) => self.durability.flush_queue.end().then_some(Work::Flush),
@@ -288,12 +293,12 @@ impl LogCore {
             if bytes > 0 && !journal::is_planted(JournalFault::SyncWithoutDrain) {
                 let _wait = target
                     .awaited_from
-                    .map(|_| self.env.flusher.waits().direct(bytes));
+                    .map(|_| self.context.waits().direct(bytes));
                 self.drain(segment)?;
             }
         }
         let files = target.segments.iter().map(|segment| segment.file());
-        let folder = || disk::open_dir(&*self.env.disk, &self.dir);
+        let folder = || disk::open_dir(self.context.disk(), self.context.dir());
         Ok(OpenTarget {
             files: files.collect::<Result<_>>()?,
             folder: target.sync_dir.then(folder).transpose()?,
@@ -332,12 +337,12 @@ impl LogCore {
     /// Each sync of a segment goes through here, unless its caller holds both `flushing` and `writer`.
     pub(super) fn sync_alone(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let _syncing = self.durability.syncing.lock();
-        self.check_online()?;
-        self.offline_on_failed_sync(sync())
+        self.context.check_online()?;
+        self.context.offline_on_failed_sync(sync())
     }
 
     fn sync_files(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
-        let waits = self.env.flusher.waits();
+        let waits = self.context.waits();
         for (segment, file) in target.segments.iter().zip(&open.files) {
             let synced = match target.awaited_from {
                 Some(durable) => waits.sync(bytes_after(segment, durable), || file.sync_data()),
@@ -349,7 +354,7 @@ impl LogCore {
             return Ok(());
         };
         let _wait = target.awaited_from.is_some().then(|| waits.direct(0));
-        folder.sync().context("sync", &self.dir)
+        folder.sync().context("sync", self.context.dir())
     }
 
     /// Has a background thread make all appends durable soon. One flush serves all requests made before it starts.
@@ -361,21 +366,21 @@ impl LogCore {
 
     pub(super) fn request_direct_flush(&self) {
         if self.durability.flush_queue.request() {
-            self.env.flusher.submit(self.this.clone(), Work::Flush);
+            self.context.submit(Work::Flush);
         }
     }
 
     /// Has a background thread close some files, if unsynced ones exceed their share of the descriptors.
     pub(super) fn close_excess_files(&self) {
-        let files = self.env.disk.kept().map(|kept| &kept.files);
+        let files = self.context.disk().kept().map(|kept| &kept.files);
         if files.is_some_and(disk::KeptOpen::take_has_excess) {
-            self.env.flusher.submit(self.this.clone(), Work::CloseFiles);
+            self.context.submit(Work::CloseFiles);
         }
     }
 
     pub(super) fn request_flush_after(&self, delay: Duration) {
         if !self.durability.timer_queued.swap(true, Ordering::AcqRel) {
-            self.env.flusher.submit_later(self.this.clone(), delay);
+            self.context.submit_flush_after(delay);
         }
     }
 
@@ -385,14 +390,15 @@ impl LogCore {
     /// # Errors
     /// An I/O error; the log goes on with its old recovery point (a failed sync takes it offline).
     pub fn checkpoint(&self) -> Result<()> {
-        self.offline_on_failed_sync(self.checkpoint_as(false))
+        self.context
+            .offline_on_failed_sync(self.checkpoint_as(false))
     }
 
     pub(super) fn checkpoint_as(&self, clean: bool) -> Result<()> {
         let mut current = self.checkpoint.lock();
         if !clean {
             // The log may have been abandoned while this waited for the lock.
-            self.check_open()?;
+            self.context.check_open()?;
         }
         let work = self.checkpoint_work(clean);
         let written = self.write_checkpoint_files(&work, &mut current, clean);
@@ -434,7 +440,7 @@ impl LogCore {
     ) -> Result<()> {
         self.flush()?;
         if let Some(epochs) = &work.epochs {
-            epochs.store(&*self.env.disk, &self.dir)?;
+            epochs.store(self.context.disk(), self.context.dir())?;
         }
         self.store_sealed(&work.sealed, current)?;
         work.active.store_index()?;
@@ -445,7 +451,7 @@ impl LogCore {
             // This also syncs the folder. The index files above must be durable before a snapshot with
             // their checksums is.
             let path = self.snapshot_path(end.offset);
-            replace_file_named(&*self.env.disk, &path, &snapshot.encode())?;
+            replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
             self.snapshots.note(end.offset);
         }
         let next = Checkpoint {
@@ -498,7 +504,7 @@ impl LogCore {
     }
 
     pub(super) fn snapshot_path(&self, offset: i64) -> std::path::PathBuf {
-        self.dir.join(snapshots::file_name(offset))
+        self.context.dir().join(snapshots::file_name(offset))
     }
 }
 
@@ -540,7 +546,7 @@ pub(super) fn snapshot_of(
 
 impl Flushable for LogCore {
     fn work(&self, work: Work) -> Option<Work> {
-        if self.check_open().is_err() {
+        if self.context.check_open().is_err() {
             return None;
         }
         let (result, next) = match work {
@@ -557,7 +563,7 @@ impl Flushable for LogCore {
                         Ok(()),
                         self.durability.flush_queue.end().then_some(Work::Flush),
                     )
-                } else if matches!(self.env.threads, Threads::Simulated(_)) {
+                } else if matches!(self.context.threads(), Threads::Simulated(_)) {
                     self.flush_in_halves()
                 } else {
                     let result = self.flush_for_commits();
@@ -571,21 +577,23 @@ impl Flushable for LogCore {
             Work::Checkpoint => (self.checkpoint(), None),
             Work::Enroll => (self.enroll(), None),
             Work::CloseFiles => {
-                self.env.disk.kept()?.files.close_excess();
+                self.context.disk().kept()?.files.close_excess();
                 return None;
             }
         };
         match result {
             // Appends go on waiting for the flush. The disk layer logs the shortage, at a limited rate.
             Err(error)
-                if may_repeat(&error) && self.offline_reason().is_none() && work == Work::Flush =>
+                if may_repeat(&error)
+                    && self.context.offline_reason().is_none()
+                    && work == Work::Flush =>
             {
-                tracing::debug!(dir = %self.dir.display(), %error, "a flush is postponed");
-                self.report_failure(Operation::Write, &error);
+                tracing::debug!(dir = %self.context.dir().display(), %error, "a flush is postponed");
+                self.context.report_failure(Operation::Write, &error);
                 self.request_flush_after(SHORTAGE_PAUSE);
             }
             Err(error) => {
-                tracing::warn!(event = "log_upkeep_failed", dir = %self.dir.display(), %error, ?work, "background work on a log failed");
+                tracing::warn!(event = "log_upkeep_failed", dir = %self.context.dir().display(), %error, ?work, "background work on a log failed");
             }
             Ok(()) => {}
         }
@@ -593,9 +601,6 @@ impl Flushable for LogCore {
     }
 
     fn is_awaited(&self) -> bool {
-        matches!(
-            self.config.load().flush,
-            FlushPolicy::Always | FlushPolicy::Messages(_)
-        )
+        self.context.awaits_flushes()
     }
 }

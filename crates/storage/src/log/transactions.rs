@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::ends::LogEnds;
 use super::outgoing::split_batches;
 use super::read::{LogSlice, ReadLimit, SliceBytes};
-use super::{AppendMode, Appended, LogCore, LogEnds, LogPosition};
-use crate::config::FlushPolicy;
+use super::{AppendMode, Appended, LogCore, LogPosition};
 use crate::error::{Result, StorageError};
 use crate::index::AbortedTransaction;
 use crate::producer_state::{Completed, EndMarker, Open, OpenTransaction, VerificationGuard};
@@ -93,7 +93,7 @@ impl LogEnds {
 
 impl LogCore {
     pub(super) fn last_stable_position(&self) -> LogPosition {
-        let always = self.config.load().flush == FlushPolicy::Always;
+        let always = self.context.flushes_always();
         self.ends.lock().last_stable(always)
     }
 

@@ -38,7 +38,7 @@ impl LogCore {
     pub fn delete_records_before(&self, offset: i64) -> Result<i64> {
         let mut checkpoint = self.checkpoint.lock();
         // Only now: the folder may have been given up while this waited for the lock.
-        self.check_open()?;
+        self.context.check_open()?;
         let (start, end) = (self.log_start_offset(), self.high_watermark());
         if offset > end || offset < 0 {
             return Err(StorageError::OffsetOutOfRange {
@@ -48,7 +48,8 @@ impl LogCore {
             });
         }
         if offset > start {
-            self.offline_on_failed_sync(self.raise_log_start(offset, &mut checkpoint))?;
+            self.context
+                .offline_on_failed_sync(self.raise_log_start(offset, &mut checkpoint))?;
         }
         Ok(self.log_start_offset())
     }
@@ -98,8 +99,8 @@ impl LogCore {
     ) -> Result<RetentionReport> {
         let mut checkpoint = self.checkpoint.lock();
         // Only now: the folder may have been given up while this waited for the lock.
-        self.check_open()?;
-        let config = self.config.load_full();
+        self.context.check_open()?;
+        let config = self.context.config_full();
         // Taken first: what is appended from here on is not checked, so it must stay.
         let checked_end = self.log_end_offset();
         let segments = self.segments.load_full();
@@ -116,7 +117,8 @@ impl LogCore {
             |_, ms| Ok(ms),
         )?;
         if let Some(last) = offloaded[..count.min(offloaded.len())].last() {
-            self.offline_on_failed_sync(self.raise_log_start(last.end_offset, &mut checkpoint))?;
+            self.context
+                .offline_on_failed_sync(self.raise_log_start(last.end_offset, &mut checkpoint))?;
         }
         let mut count = count.saturating_sub(offloaded.len());
         // Nothing that is not acknowledged goes.
@@ -141,7 +143,7 @@ impl LogCore {
             // The recovery point must leave the old segments before they go.
             self.checkpoint()?;
             checkpoint = self.checkpoint.lock();
-            self.check_open()?;
+            self.context.check_open()?;
             if self.truncations() != truncations {
                 // Young records may have the offsets now of those that were checked.
                 return Ok(RetentionReport {
@@ -150,8 +152,9 @@ impl LogCore {
                 });
             }
         }
-        let deleted =
-            self.offline_on_failed_sync(self.raise_log_start(new_start, &mut checkpoint))?;
+        let deleted = self
+            .context
+            .offline_on_failed_sync(self.raise_log_start(new_start, &mut checkpoint))?;
         Ok(RetentionReport { next_ms, ..deleted })
     }
 
@@ -160,7 +163,7 @@ impl LogCore {
     /// to the operating system: a file with bytes that no sync covers can never be closed for others. False when the
     /// next run has to see to it.
     fn checkpoint_if_idle(&self) -> Result<bool> {
-        self.check_open()?;
+        self.context.check_open()?;
         let appended = self.appended_bytes();
         let before = self.appended_before.swap(appended, Ordering::Relaxed);
         let recovery_point = self.checkpoint.lock().recovery_point;
@@ -189,7 +192,7 @@ impl LogCore {
         checked_end: i64,
     ) -> Result<i64> {
         let mut writer = self.writer.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         let next_offset = writer.next_offset;
         let last = segments.last();
         let same = next_offset == checked_end && Arc::ptr_eq(last, &writer.active);
@@ -237,7 +240,9 @@ impl LogCore {
         self.write_checkpoint(checkpoint, next)?;
         self.starts.publish(&next);
         // A transaction that began below the log start holds readers back no longer than here.
-        self.tell(LogEvent::HighWatermark(self.high_watermark()));
+        self.context
+            .notifier()
+            .notify(LogEvent::HighWatermark(self.high_watermark()));
         let gone: Vec<Arc<Segment>> = {
             // The writer's lock keeps the list from being replaced by a roll meanwhile.
             let mut writer = self.writer.lock();

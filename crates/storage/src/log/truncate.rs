@@ -20,12 +20,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::integrity::Operation;
+use super::notifier::Operation;
 use super::restore::locate_open_transactions;
-use super::snapshots;
 use super::sync::SHORTAGE_PAUSE;
 use super::transactions::{aborted_of, position_of};
-use super::{LogCore, LogEvent, LogPosition, WriterState};
+use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
@@ -64,7 +63,7 @@ impl LogCore {
     pub fn truncate_to(&self, offset: i64) -> Result<i64> {
         let mut checkpoint = self.checkpoint.lock();
         // Checked under the lock, because the log may have been abandoned while this waited for it.
-        self.check_open()?;
+        self.context.check_open()?;
         let (start, end) = (self.local_start_offset(), self.log_end_offset());
         if offset >= end {
             return Ok(end);
@@ -76,9 +75,13 @@ impl LogCore {
                 end,
             });
         }
-        let new_end = self.offline_on_failed_sync(self.truncate_at(offset, &mut checkpoint))?;
-        self.wake_all_waiters();
-        self.tell(LogEvent::HighWatermark(self.high_watermark()));
+        let new_end = self
+            .context
+            .offline_on_failed_sync(self.truncate_at(offset, &mut checkpoint))?;
+        self.context.notifier().wake_all();
+        self.context
+            .notifier()
+            .notify(LogEvent::HighWatermark(self.high_watermark()));
         Ok(new_end.offset)
     }
 
@@ -90,7 +93,7 @@ impl LogCore {
     /// unless it went offline.
     pub fn reset_to(&self, offset: i64) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
-        self.check_open()?;
+        self.context.check_open()?;
         if offset < 0 {
             return Err(StorageError::OffsetOutOfRange {
                 requested: offset,
@@ -109,21 +112,25 @@ impl LogCore {
         earlier: Option<(Offloaded, Replay)>,
         checkpoint: &mut Checkpoint,
     ) -> Result<()> {
-        self.offline_on_failed_sync(self.reset_at(offset, earlier, checkpoint))?;
-        self.wake_all_waiters();
-        self.tell(LogEvent::HighWatermark(self.high_watermark()));
+        self.context
+            .offline_on_failed_sync(self.reset_at(offset, earlier, checkpoint))?;
+        self.context.notifier().wake_all();
+        self.context
+            .notifier()
+            .notify(LogEvent::HighWatermark(self.high_watermark()));
         Ok(())
     }
 
     /// The checkpoint's lock is held: nothing else trims, compacts or truncates the log meanwhile.
     fn truncate_at(&self, offset: i64, checkpoint: &mut Checkpoint) -> Result<LogPosition> {
         let target = self.find_target(offset, checkpoint);
-        let target = target.inspect_err(|error| self.report_failure(Operation::Read, error))?;
+        let target =
+            target.inspect_err(|error| self.context.report_failure(Operation::Read, error))?;
         let end = target.end;
         // A flush from here on could acknowledge records that are about to be removed.
         let _flushing = self.durability.flushing.lock();
         self.withdraw_stream();
-        self.check_online()?;
+        self.context.check_online()?;
         self.store_kept_part(&target, checkpoint)?;
         let snapshot = self.store_snapshot(&target)?;
         let decided = Checkpoint {
@@ -232,9 +239,9 @@ impl LogCore {
         target.segment.store_aborted()?;
         if let Some(epochs) = epochs {
             // Including epochs of records that are to be removed: until step 2 a crash leaves the old end.
-            epochs.store(&*self.env.disk, &self.dir)?;
+            epochs.store(self.context.disk(), self.context.dir())?;
         }
-        disk::sync_dir(&*self.env.disk, &self.dir)
+        disk::sync_dir(self.context.disk(), self.context.dir())
     }
 
     /// Writes the producer snapshot at the new end; `None` when there are neither producers nor aborted
@@ -255,7 +262,7 @@ impl LogCore {
             aborted,
         };
         let path = self.snapshot_path(target.end.offset);
-        replace_file_named(&*self.env.disk, &path, &snapshot.encode())?;
+        replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
         self.snapshots.note(target.end.offset);
         Ok(Some(target.end.offset))
     }
@@ -294,7 +301,7 @@ impl LogCore {
         let (offloaded, state) = earlier.unzip();
         let _flushing = self.durability.flushing.lock();
         self.withdraw_stream();
-        self.check_online()?;
+        self.context.check_online()?;
         let decided = Checkpoint {
             recovery_point: offset,
             segment: offset,
@@ -316,7 +323,7 @@ impl LogCore {
         }
         if let Err(error) = self.publish_empty(&mut writer, &decided, state.unwrap_or_default()) {
             // Step 2 is done, so the next open finishes the truncation.
-            self.go_offline(&error);
+            self.context.go_offline(&error);
             return Err(error);
         }
         self.finish_truncation(checkpoint, &before)
@@ -328,10 +335,17 @@ impl LogCore {
         decided: &Checkpoint,
         state: Replay,
     ) -> Result<()> {
-        let (config, offset) = (self.config.load(), decided.log_start);
+        let (config, offset) = (self.context.config(), decided.log_start);
         let (format, interval) = (config.format, config.index_interval_bytes);
-        let segment =
-            self.insist(|| Segment::create(&self.env.disk, &self.dir, offset, format, interval))?;
+        let segment = self.insist(|| {
+            Segment::create(
+                &self.context.env().disk,
+                self.context.dir(),
+                offset,
+                format,
+                interval,
+            )
+        })?;
         let segment = Arc::new(segment);
         segment.allow_holes(config.cleanup.compact);
         let end = LogPosition {
@@ -362,7 +376,7 @@ impl LogCore {
             if !matches!(&done, Err(error) if error.is_shortage()) {
                 break;
             }
-            self.env.threads.sleep(SHORTAGE_PAUSE);
+            self.context.threads().sleep(SHORTAGE_PAUSE);
             done = work();
         }
         done
@@ -374,7 +388,13 @@ impl LogCore {
         let snapshots = self.snapshots.take(|at| is_outdated(at, checkpoint));
         let finished = self.insist(|| {
             let bases = bases.clone();
-            finish(&*self.env.disk, &self.dir, checkpoint, bases, &snapshots)
+            finish(
+                self.context.disk(),
+                self.context.dir(),
+                checkpoint,
+                bases,
+                &snapshots,
+            )
         });
         let now = self.segments.load();
         for old in segments.iter() {
@@ -390,7 +410,7 @@ impl LogCore {
             Err(error) => {
                 // Memory and files differ now: an append could be lost in the next recovery. The next open
                 // finishes the truncation.
-                self.go_offline(&error);
+                self.context.go_offline(&error);
                 Err(error)
             }
         }

@@ -80,7 +80,7 @@ impl LogCore {
         self.drain_for_append(&writer.active)?;
         Ok(UndoPoint {
             _file: writer.active.file()?,
-            dir: disk::open_dir(&*self.env.disk, &self.dir)?,
+            dir: disk::open_dir(self.context.disk(), self.context.dir())?,
             segments: self.segments.load_full(),
             size: writer.active.size(),
             pace: writer.pace.clone(),
@@ -96,7 +96,7 @@ impl LogCore {
         let later: Vec<_> = now.iter_from(undo_point.segments.len()).collect();
         // Recovery accepts gaps before `holes_before`, so a power loss must not keep a segment without all earlier records.
         // The first sync covers a segment that a failed roll has removed.
-        let sync_dir = || undo_point.dir.sync().context("sync", &self.dir);
+        let sync_dir = || undo_point.dir.sync().context("sync", self.context.dir());
         let undone = later
             .into_iter()
             .rev()
@@ -105,7 +105,7 @@ impl LogCore {
             .and_then(|()| active.truncate(writer.next_offset, undo_point.size))
             .and_then(|()| self.sync_alone(|| active.sync()));
         if let Err(error) = undone {
-            self.go_offline(&error);
+            self.context.go_offline(&error);
         }
         let stays = |segment: &Arc<Segment>| segment.base_offset() < active.base_offset();
         writer.unsynced.retain(stays);
@@ -132,15 +132,15 @@ impl LogCore {
         // An empty segment stays unless the new one takes its file name: the checkpoint and the log start may refer to it.
         let keeps_old = old.base_offset() < base_offset;
         if keeps_old && base_offset <= self.holes_before() {
-            let _wait = self.env.flusher.waits().direct(old.size());
+            let _wait = self.context.waits().direct(old.size());
             self.sync_before_roll(writer)?;
         }
-        let _wait = self.env.flusher.waits().direct(0);
+        let _wait = self.context.waits().direct(0);
         // Create the new segment before sealing the old one: if that fails (disk full), smaller appends
         // still fit in the old one.
         let new = Arc::new(Segment::create(
-            &self.env.disk,
-            &self.dir,
+            &self.context.env().disk,
+            self.context.dir(),
             base_offset,
             format,
             interval,
@@ -199,7 +199,7 @@ impl LogCore {
         if bytes == 0 {
             return Ok(());
         }
-        let _wait = self.env.flusher.waits().direct(bytes);
+        let _wait = self.context.waits().direct(bytes);
         self.drain(segment)
     }
 
@@ -215,12 +215,17 @@ impl LogCore {
             self.drain_for_append(&active)?;
         }
         let len: u64 = group.iter().map(Outgoing::len).sum();
-        let _wait = self.env.flusher.waits().direct(len);
+        let _wait = self.context.waits().direct(len);
         // Kept open until the end, because undoing a partial write must not fail for want of a file
         // descriptor.
         let _open = active.file()?;
         let start = active.size();
-        let saves_space = self.env.shared.saves_space.load(Ordering::Relaxed);
+        let saves_space = self
+            .context
+            .env()
+            .shared
+            .saves_space
+            .load(Ordering::Relaxed);
         let mut zeros = if saves_space || self.expects_journal(config.flush, writer) {
             0
         } else {
@@ -232,7 +237,7 @@ impl LogCore {
         if zeros > 0 && written.as_ref().is_err_and(StorageError::is_disk_full) {
             // Zeros only save time. On a full disk, write the frames without them.
             self.undo_write(writer);
-            self.check_online()?;
+            self.context.check_online()?;
             zeros = 0;
             written = write_with_zeros(&active, group, 0);
         }
@@ -295,14 +300,14 @@ impl LogCore {
         });
         writer.written_ahead = 0;
         if let Err(cut_error) = cut {
-            self.go_offline(&cut_error);
+            self.context.go_offline(&cut_error);
         }
     }
 
     fn queue_checkpoint(&self, writer: &mut WriterState) {
         if !writer.checkpoint_queued {
             writer.checkpoint_queued = true;
-            self.env.flusher.submit(self.this.clone(), Work::Checkpoint);
+            self.context.submit(Work::Checkpoint);
         }
     }
 }

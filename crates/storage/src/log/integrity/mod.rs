@@ -20,48 +20,17 @@ pub use source::{sound_batches, sound_batches_in};
 pub use state_files::repair_state_files;
 pub use unreadable::{is_media_error, is_unreadable, read_or_zeros};
 
+pub use super::notifier::{FailureListener, Operation};
 pub use crate::page_cache::reconcile_file;
 
 use super::LogCore;
 use crate::error::{Result, StorageError};
 use crate::salvage::{self, Cut, CutFrom};
-use crate::segment::{Segment, parse_base_offset};
-
-/// The kind of an operation that has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// A read.
-    Read,
-    /// An append or a flush.
-    Write,
-}
-
-/// Learns of each operation that fails because of the disk. It must not take a lock of the log.
-pub type FailureListener = Box<dyn Fn(Operation, &StorageError) + Send + Sync>;
+use crate::segment::parse_base_offset;
 
 /// Sets the failure listener of a log. Only the first call has an effect.
 pub fn on_failure(log: &LogCore, listener: FailureListener) {
-    let _ = log.failure_listener.set(listener);
-}
-
-impl LogCore {
-    /// Passes on a failure that an earlier reader of the segment has reported.
-    pub(super) fn report_unreadable(&self, segment: &Segment) {
-        if let Some(error) = segment.take_read_failure() {
-            self.report_failure(Operation::Read, &error);
-        }
-    }
-
-    pub(super) fn report_failure(&self, operation: Operation, error: &StorageError) {
-        if matches!(
-            error,
-            StorageError::Io { .. } | StorageError::Damaged { .. }
-        ) && self.check_open().is_ok()
-            && let Some(listener) = self.failure_listener.get()
-        {
-            listener(operation, error);
-        }
-    }
+    log.context.notifier().set_failure_listener(listener);
 }
 
 /// The base offset of the segment that an error concerns.
@@ -92,11 +61,11 @@ pub fn save_tail(log: &LogCore, offset: i64, reason: &str) -> Result<PathBuf> {
         }
     }
     let from = CutFrom {
-        disk: &*log.env.disk,
-        dir: &log.dir,
+        disk: log.context.disk(),
+        dir: log.context.dir(),
         offset,
         reason,
-        now_ms: log.now_ms(),
+        now_ms: log.context.now_ms(),
     };
     salvage::set_aside(&from, &cuts)
 }

@@ -50,7 +50,7 @@ impl SegmentRepair {
         let truncations = log.truncations();
         let (segment, epochs) = {
             let (mut writer, segments) = (log.writer.lock(), log.segments.load_full());
-            log.check_open()?;
+            log.context.check_open()?;
             let segment = segments[segments.containing(base_offset)].clone();
             let is_compacted =
                 base_offset < log.holes_before() && !is_planted(Fault::CompactedSegmentRepaired);
@@ -66,7 +66,13 @@ impl SegmentRepair {
             (segment, writer.epochs.clone())
         };
         log.checkpoint()?;
-        let mut repair = Self::new(&log.env.disk, &log.dir, base_offset, segment.size(), epochs)?;
+        let mut repair = Self::new(
+            &log.context.env().disk,
+            log.context.dir(),
+            base_offset,
+            segment.size(),
+            epochs,
+        )?;
         repair.open = Some((log.clone(), segment, truncations));
         Ok(Some(repair))
     }
@@ -212,7 +218,7 @@ impl SegmentRepair {
             return rename().and_then(|()| sync_dir());
         };
         let _unchanged = log.checkpoint.lock();
-        log.check_open()?;
+        log.context.check_open()?;
         let segments = log.segments.load();
         let current = &segments[segments.containing(segment.base_offset())];
         if !Arc::ptr_eq(current, segment) || log.truncations() != *truncations {
@@ -220,7 +226,7 @@ impl SegmentRepair {
         }
         rename()?;
         segment.reopen_file();
-        log.offline_on_failed_sync(sync_dir())
+        log.context.offline_on_failed_sync(sync_dir())
     }
 }
 

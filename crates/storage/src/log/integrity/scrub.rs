@@ -87,7 +87,7 @@ impl Scrub {
     }
 
     fn try_step(&mut self, log: &LogCore) -> Result<Scrubbed> {
-        log.check_open()?;
+        log.context.check_open()?;
         let (segment, size, end) = {
             let (writer, segments) = (log.writer.lock(), log.segments.load());
             let at = segments.containing(self.offsets.start);
@@ -131,8 +131,8 @@ impl Scrub {
         // The open handle of the segment would hide that the file is gone.
         let path = segment.path();
         let file = log
-            .env
-            .disk
+            .context
+            .disk()
             .open(path, OpenMode::Read)
             .context("open", path)?;
         let is_contiguous = !log.may_have_holes(segment.base_offset());

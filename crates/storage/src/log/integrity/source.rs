@@ -19,7 +19,7 @@ use crate::walk::{Depth, Step, Walker};
 /// If the offset is not in the log, or cannot be read.
 pub fn sound_batches(log: &LogCore, offset: i64, max_bytes: usize) -> Result<Bytes> {
     let slice = log.read_range(offset, max_bytes, ReadLimit::End)?;
-    let bytes = slice.to_bytes().context("read", &log.dir)?;
+    let bytes = slice.to_bytes().context("read", log.context.dir())?;
     if offset < log.holes_before() {
         return Ok(Bytes::new());
     }

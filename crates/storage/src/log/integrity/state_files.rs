@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::is_unreadable;
+use super::unreadable::is_unreadable;
 use crate::checkpoint::{self, Checkpoint};
 use crate::disk::{Disk, ExpectedUse, OpenMode};
 use crate::error::Result;
@@ -19,19 +19,19 @@ use crate::manifest::{self, Listed};
 /// # Errors
 /// If the log is closed or offline, a write fails, or a read fails for a reason other than damage.
 pub fn repair_state_files(log: &LogCore) -> Result<Vec<PathBuf>> {
-    log.offline_on_failed_sync(repair(log))
+    log.context.offline_on_failed_sync(repair(log))
 }
 
 fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
-    let (disk, dir) = (&*log.env.disk, &*log.dir);
+    let (disk, dir) = (log.context.disk(), log.context.dir());
     let mut repaired = Vec::new();
     // Until the first flush, the files are not durable, and recovery does not need them.
     if log.first_flush.is_pending() {
         return Ok(repaired);
     }
     let current = log.checkpoint.lock();
-    log.check_open()?;
-    log.check_online()?;
+    log.context.check_open()?;
+    log.context.check_online()?;
 
     let path = checkpoint::path(dir);
     if is_damaged(disk, &path, || {
@@ -55,7 +55,7 @@ fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
 }
 
 fn repair_manifest(log: &LogCore, current: &Checkpoint) -> Result<Option<PathBuf>> {
-    let (disk, dir) = (&*log.env.disk, &*log.dir);
+    let (disk, dir) = (log.context.disk(), log.context.dir());
     let (path, mut manifest) = (manifest::path(dir), log.manifest.lock());
     let is_complete = || {
         let stored = Listed::load(disk, dir, Some(*current))?.manifest;

@@ -1,0 +1,82 @@
+//! Closing and abandoning a log.
+//!
+//! Invariant: the directory is unlocked only after the last write.
+
+use super::LogCore;
+use crate::error::{IoContext, Result};
+
+impl LogCore {
+    /// Why the log is offline, if it is.
+    pub fn offline_reason(&self) -> Option<&str> {
+        self.context.offline_reason()
+    }
+
+    /// Ends the log as a crash would: nothing more is flushed or written, and the folder can be opened
+    /// again when this returns.
+    pub fn abandon(&self) {
+        if !self.context.lifecycle().begin_abandon() {
+            return;
+        }
+        self.withdraw_stream();
+        let _compacting = self.compacted.compacting.lock();
+        // Wait for all work on the folder by taking its locks. Work that takes them later sees that the log
+        // is closed.
+        let _checkpoint = self.checkpoint.lock();
+        let _flushing = self.durability.flushing.lock();
+        let writer = self.writer.lock();
+        writer.active.stop_drains();
+        // Another log may have these names soon. A reader that still has this one must not open its files.
+        for segment in self.segments.load().iter() {
+            segment.abandon();
+        }
+        self.leave_journal();
+        self.context.notifier().wake_all();
+        self.context.lifecycle().unlock_dir();
+    }
+
+    /// Closes the log: flushes, removes zeros behind the last record, writes the indexes and a clean
+    /// checkpoint, and unlocks the folder. Calling it again does nothing; other operations then answer
+    /// [`crate::StorageError::Closed`].
+    ///
+    /// # Errors
+    /// An I/O error. The folder is unlocked all the same, and the next open recovers the log.
+    pub fn close(&self) -> Result<()> {
+        if !self.context.lifecycle().begin_close() {
+            return Ok(());
+        }
+        // Wait for a running compaction, which ends soon because `closed` is set.
+        let _compacting = self.compacted.compacting.lock();
+        self.withdraw_stream();
+        let result = match self.context.offline_reason() {
+            Some(_) => Ok(()),
+            None => self.close_in_order(),
+        };
+        // After an error the journal has the acknowledged records, and another log may open the folder.
+        self.writer.lock().active.stop_drains();
+        self.leave_journal();
+        self.context.notifier().wake_all();
+        self.context.lifecycle().unlock_dir();
+        result
+    }
+
+    fn close_in_order(&self) -> Result<()> {
+        if self.first_flush.is_pending() && self.log_end_offset() == 0 {
+            // Nothing was ever written or flushed. The next open creates such a log again if it is missing.
+            return Ok(());
+        }
+        {
+            // Taking the lock waits for a running append; later ones see `closed`.
+            let mut writer = self.writer.lock();
+            let active = writer.active.clone();
+            if writer.written_ahead > active.size() {
+                self.drain(&active)?;
+                let file = active.file()?;
+                file.set_len(active.size()).context("trim", active.path())?;
+                writer.written_ahead = 0;
+                // A clean checkpoint promises this length, so it must be synced before.
+                writer.unsynced.push(active);
+            }
+        }
+        self.checkpoint_as(true)
+    }
+}
