@@ -3,6 +3,7 @@
 //! Invariant: the directory is unlocked only after the last write.
 
 use super::LogCore;
+use super::segments::drain;
 use crate::error::{IoContext, Result};
 
 impl LogCore {
@@ -69,7 +70,7 @@ impl LogCore {
             let mut writer = self.writer.lock();
             let active = writer.active.clone();
             if writer.written_ahead > active.size() {
-                self.drain(&active)?;
+                drain(&self.context, &active)?;
                 let file = active.file()?;
                 file.set_len(active.size()).context("trim", active.path())?;
                 writer.written_ahead = 0;

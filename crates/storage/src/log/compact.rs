@@ -283,7 +283,7 @@ impl LogCore {
             // end would slow other I/O.
             discard.free(std::mem::take(&mut old), pass.go_on)?;
             // Retention may have deleted the oldest segments meanwhile.
-            let count = if self.has(first) {
+            let count = if self.segments.contains(&first.segment) {
                 self.replace_group(
                     run,
                     pass,
@@ -419,8 +419,10 @@ impl LogCore {
         // descriptor.
         let (disk, dir) = (self.context.disk(), self.context.dir());
         let folder = disk::open_dir(disk, dir)?;
-        let mut manifest = self.manifest.lock();
-        let manifest = manifest.open(disk, dir, || self.sealed_before(checkpoint.segment))?;
+        let mut manifest = self.segments.lock_manifest();
+        let manifest = manifest.open(disk, dir, || {
+            self.segments.sealed_before(checkpoint.segment)
+        })?;
         let path = old[0].segment.path().to_path_buf();
         let new = Segment::replacing(
             &self.context.env().disk,
@@ -465,13 +467,10 @@ impl LogCore {
     }
 
     fn publish_in_place(&self, old: &[Input], new: Arc<Segment>, removes_tombstones: bool) {
-        // The lock keeps a roll from adding a segment that this store would drop from the list.
+        // The lock keeps a roll from adding a segment that the new list would omit.
         let _writer = self.writer.lock();
-        let segments = self.segments.load();
-        let at = segments.containing(new.base_offset());
-        let next = segments.with(at..at + old.len(), [new]);
         self.compacted.version.fetch_add(1, Ordering::SeqCst);
-        self.segments.store(Arc::new(next));
+        self.segments.replace_compacted(old.len(), new);
         if removes_tombstones {
             self.compacted
                 .tombstone_removals
@@ -484,15 +483,9 @@ impl LogCore {
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
         self.truncations() == run.truncations
             && run.range.end <= self.compacted.limit.load(Ordering::Acquire)
-            && inputs.iter().all(|input| self.has(input))
-    }
-
-    fn has(&self, input: &Input) -> bool {
-        let segments = self.segments.load();
-        let at = segments.containing(input.segment.base_offset());
-        segments
-            .get(at)
-            .is_some_and(|segment| Arc::ptr_eq(segment, &input.segment))
+            && inputs
+                .iter()
+                .all(|input| self.segments.contains(&input.segment))
     }
 
     /// Decides what an error means: if the segments were truncated or deleted during the run, it is no
@@ -519,7 +512,8 @@ impl LogCore {
         };
         self.write_checkpoint(&mut checkpoint, next)?;
         self.compacted.before.store(before, Ordering::Release);
-        self.tidy_manifest(&checkpoint, false);
+        self.segments
+            .tidy_manifest(&self.context, &checkpoint, false);
         Ok(())
     }
 

@@ -54,7 +54,6 @@ mod history;
 pub mod integrity;
 mod journaled;
 mod lifecycle;
-mod listing;
 mod notifier;
 mod offload;
 mod open;
@@ -64,6 +63,7 @@ mod read;
 mod report;
 mod restore;
 mod role;
+mod segments;
 mod snapshots;
 mod spans;
 mod starts;
@@ -109,15 +109,15 @@ use crate::config::{FlushPolicy, LogConfig};
 use crate::env::LogEnv;
 use crate::error::Result;
 use crate::leader_epoch::LeaderEpochs;
-use crate::manifest::Manifest;
 use crate::producer_state::{ProducerStates, ProducerSummary};
-use crate::segment::{IndexPace, Segment, SegmentList};
+use crate::segment::{IndexPace, Segment};
 use compacted::Compacted;
 use context::LogContext;
 use ends::Ends;
 use history::FirstFlush;
 use journaled::JournalLink;
 use role::Leadership;
+use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
 use starts::Starts;
 use sync::Durability;
@@ -184,7 +184,7 @@ pub struct LogCore {
     context: LogContext,
     /// A copy for readers. It changes only while `writer` is locked.
     leadership: ArcSwap<Leadership>,
-    segments: ArcSwap<SegmentList>,
+    segments: Segments,
 
     this: Weak<LogCore>,
     journal: Option<JournalLink>,
@@ -202,8 +202,7 @@ pub struct LogCore {
     appended_before: AtomicU64,
     /// The checkpoint as it was last written.
     checkpoint: Mutex<Checkpoint>,
-    /// The manifest as it was last written; locked only while `checkpoint` is held.
-    manifest: Mutex<Manifest>,
+
     snapshots: Snapshots,
     first_flush: FirstFlush,
     /// The tail that recovery removed when this log was opened.
@@ -301,7 +300,7 @@ impl LogCore {
 
     /// Number of segments.
     pub fn segment_count(&self) -> usize {
-        self.segments.load().len()
+        self.segments.count()
     }
 
     /// The settings in force.
@@ -328,7 +327,7 @@ impl LogCore {
             let writer = self.writer.lock();
             if config.flush != FlushPolicy::Always {
                 // This policy acknowledges the buffered records without a flush, and they must survive a kill.
-                self.drain_for_append(&writer.active)?;
+                drain_for_append(&self.context, &writer.active)?;
             }
             self.context.set_config(config);
         }

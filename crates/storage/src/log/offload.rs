@@ -11,7 +11,7 @@
 use std::path::Path;
 
 use super::starts::max_ms_in;
-use super::{LogCore, LogPosition, RetentionReport};
+use super::{LogCore, LogPosition, RetentionReport, snapshots};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::disk::{DirEntry, Disk, OpenMode, replace_file_named};
@@ -212,8 +212,11 @@ impl LogCore {
         }
         if !self.snapshots.has(local_start) {
             let snapshot = self.snapshot_at_base(&segments, kept, &checkpoint)?;
-            self.context
-                .offline_on_failed_sync(self.store_snapshot_at(local_start, &snapshot))?;
+            self.context.offline_on_failed_sync(self.snapshots.store(
+                &self.context,
+                local_start,
+                &snapshot,
+            ))?;
         }
         let offloaded = Offloaded {
             start: self.log_start_offset(),
@@ -260,7 +263,7 @@ impl LogCore {
             states: state.producers.clone(),
             ..Snapshot::default()
         };
-        let path = self.snapshot_path(prefix.local_start);
+        let path = snapshots::path(self.context.dir(), prefix.local_start);
         let stored = (state.epochs.store(self.context.disk(), self.context.dir()))
             .and_then(|()| replace_file_named(self.context.disk(), &path, &snapshot.encode()));
         self.context.offline_on_failed_sync(stored)?;
@@ -331,16 +334,15 @@ impl LogCore {
             position: 0,
         };
         Ok(Snapshot {
-            states: self.producers_before(segments, at, base, checkpoint)?,
+            states: self.snapshots.producers_before(
+                &self.context,
+                segments,
+                at,
+                base,
+                checkpoint,
+            )?,
             ..Snapshot::default()
         })
-    }
-
-    fn store_snapshot_at(&self, offset: i64, snapshot: &Snapshot) -> Result<()> {
-        let path = self.snapshot_path(offset);
-        replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
-        self.snapshots.note(offset);
-        Ok(())
     }
 }
 

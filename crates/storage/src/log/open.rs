@@ -15,11 +15,11 @@ use super::history::FirstFlush;
 use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
 use super::report::{RecoveryReport, Truncation, log_report};
-use super::restore::locate_open_transactions;
 use super::role::Leadership;
-use super::snapshots::{self, Snapshots};
+use super::segments::Segments;
+use super::snapshots::{self, Snapshots, locate_open_transactions, snapshot_of};
 use super::starts::Starts;
-use super::sync::{Durability, snapshot_of};
+use super::sync::Durability;
 use super::transactions::position_of;
 use super::{History, Log, LogCore, LogPosition, Role, WriterState, offload, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
@@ -125,7 +125,7 @@ impl Log {
         }
         let core = Arc::new_cyclic(|this: &Weak<LogCore>| LogCore {
             context: LogContext::new(env, dir, config, journal, lock, this.clone()),
-            segments: ArcSwap::from_pointee(recovered.segments),
+            segments: Segments::new(recovered.segments, recovered.manifest),
             leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
             ends: Ends::new(recovered.end, recovered.first_open),
@@ -140,7 +140,6 @@ impl Log {
             recovery_cut: report.truncation.clone().map(Box::new),
             first_flush: FirstFlush::new(history),
             journal: journal.map(JournalLink::new),
-            manifest: Mutex::new(recovered.manifest),
 
             this: this.clone(),
         });
@@ -418,7 +417,7 @@ impl Recovery<'_> {
         let mut index = Some(index);
         // Compaction never reached behind the recovery point. A gap there is one that a follower took over from its
         // leader, and noted first; any other was made by the crash, and what follows it must go. The crash made none
-        // before `holes_before`: see `LogCore::sync_before_roll`.
+        // before `holes_before`: see `Segments::sync_before_roll`.
         let may_be_missing = |offset| match stored {
             Some(stored) => offset < stored.holes_before,
             None => self.config.cleanup.compact,

@@ -14,7 +14,7 @@ use crate::config::Format;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexPaths, SegmentIndex};
 use crate::leader_epoch::LeaderEpochs;
-use crate::producer_state::{Place, ProducerStates, Snapshot};
+use crate::producer_state::{ProducerStates, Snapshot};
 use crate::replay;
 use crate::segment::{IndexBuilder, Segment, SegmentList};
 use crate::walk::Step;
@@ -166,19 +166,5 @@ impl Recovery<'_> {
             segment.note_stored(stored);
         }
         Some(builder)
-    }
-}
-
-/// Finds the file positions of open transactions, which snapshots do not contain. If the log cannot be
-/// read, a position stays unknown, and readers of committed records see nothing until the transaction ends.
-pub(super) fn locate_open_transactions(segments: &SegmentList, producers: &mut ProducerStates) {
-    for open in producers.unplaced() {
-        let segment = &segments[segments.containing(open.first_offset)];
-        if let Ok(Some(frame)) = segment.find(open.first_offset) {
-            open.place = Some(Place {
-                segment: segment.base_offset(),
-                position: frame.position,
-            });
-        }
     }
 }

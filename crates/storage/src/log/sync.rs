@@ -3,7 +3,6 @@
 //! Invariants: a failed sync is never repeated, because a later one could succeed without writing the lost pages; the
 //! log goes offline instead. A flush that found no free file descriptor has synced nothing, so it is repeated.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,15 +13,17 @@ use super::acknowledge::FlushGroup;
 use super::ends::LogEnds;
 use super::journaled::BufferId;
 use super::notifier::Operation;
-use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
+use super::segments::SyncTarget;
+use super::snapshots::snapshot_of;
+use super::{LogCore, LogEvent, LogPosition};
 use crate::checkpoint::Checkpoint;
-use crate::disk::{self, DirHandle, DiskFile, replace_file_named};
-use crate::error::{IoContext, Result, StorageError};
+use crate::disk;
+use crate::error::{Result, StorageError};
 use crate::flush::{FlushQueue, Flushable, Work};
 use crate::journal::{self, JournalFault};
 use crate::leader_epoch::LeaderEpochs;
 use crate::planted::{Fault, is_planted};
-use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
+use crate::producer_state::Snapshot;
 use crate::segment::Segment;
 use crate::threads::Threads;
 
@@ -34,8 +35,7 @@ pub(super) const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Durability {
     /// One flush at a time.
     pub(super) flushing: Mutex<()>,
-    /// One sync of segments at a time, by a flush or by a roll.
-    syncing: Mutex<()>,
+
     /// One report of the durable end at a time.
     pub(super) reporting: Mutex<()>,
     /// In a simulation: what was synced, but not acknowledged yet.
@@ -49,11 +49,7 @@ pub(super) struct Durability {
 /// The data that one flush covers.
 struct FlushTarget {
     end: LogPosition,
-    /// The active segment is the last.
-    segments: Vec<Arc<Segment>>,
-    sync_dir: bool,
-    /// The durable end before the flush, if commits wait for the flush.
-    awaited_from: Option<LogPosition>,
+    files: SyncTarget,
     /// Number of undone writes before it.
     undos: u64,
     /// Whether it has so few bytes that the journal should serve the next ones.
@@ -70,12 +66,6 @@ struct Synced {
     undos: u64,
     is_small: bool,
     buffer: Option<BufferId>,
-}
-
-/// The open files that one flush syncs.
-struct OpenTarget<'a> {
-    files: Vec<Arc<dyn DiskFile>>,
-    folder: Option<Box<dyn DirHandle + 'a>>,
 }
 
 /// The data that one checkpoint writes.
@@ -150,15 +140,18 @@ impl LogCore {
         self.context.check_not_abandoned()?;
         let truncations = self.truncations();
         let target = self.flush_target(is_awaited);
-        if self.is_synced(target.end.offset) && target.segments.len() == 1 && !target.sync_dir {
+        if self.is_synced(target.end.offset)
+            && target.files.segments.len() == 1
+            && !target.files.sync_dir
+        {
             return Ok(None);
         }
-        let open = match self.open_target(&target) {
+        let open = match target.files.open(&self.context) {
             Ok(open) => open,
             Err(error) => {
                 // Before anything else, or the next flush would skip these segments and report them as
                 // durable.
-                self.put_back(target);
+                self.put_back(target.files);
                 if !may_repeat(&error) {
                     self.context.go_offline(&error);
                 }
@@ -166,18 +159,21 @@ impl LogCore {
             }
         };
         let started = self.context.threads().now();
-        let result = self.sync_target(&target, &open).and_then(|()| {
-            let has_syncs = is_awaited && self.first_flush.is_pending();
-            let _wait = has_syncs.then(|| self.context.waits().indirect());
-            self.note_first_flush()
-        });
+        let result = self
+            .segments
+            .sync(&self.context, &target.files, &open)
+            .and_then(|()| {
+                let has_syncs = is_awaited && self.first_flush.is_pending();
+                let _wait = has_syncs.then(|| self.context.waits().indirect());
+                self.note_first_flush()
+            });
         let elapsed = self.context.threads().now().saturating_sub(started);
         self.context.env().flusher.report(elapsed, result.is_ok());
         if let Err(error) = result {
             if error.is_shortage() {
                 // The owner could not note the first flush, so the flush does not count yet. The next one
                 // syncs all of it again.
-                self.put_back(target);
+                self.put_back(target.files);
             } else {
                 self.context.go_offline(&error);
             }
@@ -276,85 +272,24 @@ impl LogCore {
         }
         FlushTarget {
             end: ends.end,
-            segments,
-            sync_dir,
-            awaited_from: is_awaited.then_some(ends.durable),
+            files: SyncTarget {
+                segments,
+                sync_dir,
+                awaited_from: is_awaited.then_some(ends.durable),
+            },
             undos: ends.undos,
             is_small,
             buffer: self.begin_direct_flush(&mut ends, is_small),
         }
     }
 
-    /// Drains and opens everything that a flush syncs before the first sync, so that a flush never fails half way for
-    /// want of space or of a file descriptor.
-    fn open_target(&self, target: &FlushTarget) -> Result<OpenTarget<'_>> {
-        for segment in &target.segments {
-            let bytes = segment.unwritten_bytes();
-            if bytes > 0 && !journal::is_planted(JournalFault::SyncWithoutDrain) {
-                let _wait = target
-                    .awaited_from
-                    .map(|_| self.context.waits().direct(bytes));
-                self.drain(segment)?;
-            }
-        }
-        let files = target.segments.iter().map(|segment| segment.file());
-        let folder = || disk::open_dir(self.context.disk(), self.context.dir());
-        Ok(OpenTarget {
-            files: files.collect::<Result<_>>()?,
-            folder: target.sync_dir.then(folder).transpose()?,
-        })
-    }
-
     /// Puts the segments back on the list of the next flush. The active segment is left out, because every
     /// flush includes it, and a roll adds it when it seals it.
-    fn put_back(&self, mut target: FlushTarget) {
+    fn put_back(&self, mut target: SyncTarget) {
         let mut writer = self.writer.lock();
         target.segments.pop();
         writer.unsynced.splice(..0, target.segments);
         writer.dir_changed |= target.sync_dir;
-    }
-
-    /// Syncs the segment that a roll is about to seal, and its name. Recovery accepts a gap before `holes_before`, so it could
-    /// not tell the lost end of a segment from records that compaction removed.
-    pub(super) fn sync_before_roll(&self, writer: &WriterState) -> Result<()> {
-        let target = FlushTarget {
-            end: self.ends.lock().end,
-            segments: vec![writer.active.clone()],
-            sync_dir: true,
-            awaited_from: None,
-            undos: 0,
-            is_small: false,
-            buffer: None,
-        };
-        self.sync_target(&target, &self.open_target(&target)?)
-    }
-
-    fn sync_target(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
-        self.sync_alone(|| self.sync_files(target, open))
-    }
-
-    /// Runs work that syncs segments while no other such work runs. A failed sync takes the log offline before the next one begins.
-    /// Each sync of a segment goes through here, unless its caller holds both `flushing` and `writer`.
-    pub(super) fn sync_alone(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
-        let _syncing = self.durability.syncing.lock();
-        self.context.check_online()?;
-        self.context.offline_on_failed_sync(sync())
-    }
-
-    fn sync_files(&self, target: &FlushTarget, open: &OpenTarget<'_>) -> Result<()> {
-        let waits = self.context.waits();
-        for (segment, file) in target.segments.iter().zip(&open.files) {
-            let synced = match target.awaited_from {
-                Some(durable) => waits.sync(bytes_after(segment, durable), || file.sync_data()),
-                None => file.sync_data(),
-            };
-            synced.context("sync", segment.path())?;
-        }
-        let Some(folder) = &open.folder else {
-            return Ok(());
-        };
-        let _wait = target.awaited_from.is_some().then(|| waits.direct(0));
-        folder.sync().context("sync", self.context.dir())
     }
 
     /// Has a background thread make all appends durable soon. One flush serves all requests made before it starts.
@@ -442,7 +377,8 @@ impl LogCore {
         if let Some(epochs) = &work.epochs {
             epochs.store(self.context.disk(), self.context.dir())?;
         }
-        self.store_sealed(&work.sealed, current)?;
+        self.segments
+            .store_sealed(&self.context, &work.sealed, current)?;
         work.active.store_index()?;
         work.active.store_aborted()?;
         let end = work.end;
@@ -450,9 +386,7 @@ impl LogCore {
         if let Some(snapshot) = &work.snapshot {
             // This also syncs the folder. The index files above must be durable before a snapshot with
             // their checksums is.
-            let path = self.snapshot_path(end.offset);
-            replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
-            self.snapshots.note(end.offset);
+            self.snapshots.store(&self.context, end.offset, snapshot)?;
         }
         let next = Checkpoint {
             recovery_point: end.offset,
@@ -465,22 +399,8 @@ impl LogCore {
             ..*current
         };
         self.write_checkpoint(current, next)?;
-        self.thin_snapshots(current);
+        self.snapshots.prune(&self.context, &self.segments, current);
         Ok(())
-    }
-
-    /// Writes the indexes of segments sealed since the checkpoint `current`, frees their memory, and lists the
-    /// segments in the manifest.
-    pub(super) fn store_sealed(&self, sealed: &[Arc<Segment>], current: &Checkpoint) -> Result<()> {
-        for segment in sealed {
-            segment.store_index()?;
-            segment.store_aborted()?;
-            // Find the timestamps for the manifest while the index is still in memory. On a read error they
-            // stay unknown, and a later lookup reports the error.
-            let _ = segment.learn_times();
-            segment.release_index();
-        }
-        self.list_sealed(sealed, current)
     }
 
     /// Replaces the checkpoint on disk, then in memory. It keeps its stream id, except for a truncation or a close: these have
@@ -502,46 +422,11 @@ impl LogCore {
         }
         Ok(())
     }
-
-    pub(super) fn snapshot_path(&self, offset: i64) -> std::path::PathBuf {
-        self.context.dir().join(snapshots::file_name(offset))
-    }
 }
 
 /// Whether a flush has failed before its first sync, for a reason that can pass.
 pub(super) fn may_repeat(error: &StorageError) -> bool {
     error.is_shortage() || (error.is_disk_full() && !error.is_failed_sync())
-}
-
-/// Bytes of an unsynced segment that lie behind the durable end.
-fn bytes_after(segment: &Segment, durable: LogPosition) -> u64 {
-    if segment.base_offset() == durable.segment {
-        segment.size().saturating_sub(durable.position)
-    } else {
-        segment.size()
-    }
-}
-
-/// The producer snapshot for the next open; `None` when there are neither producers nor aborted
-/// transactions.
-pub(super) fn snapshot_of(
-    producers: &ProducerStates,
-    active: Option<&Arc<Segment>>,
-) -> Option<Snapshot> {
-    let aborted: BTreeMap<i64, AbortedFacts> = active
-        .into_iter()
-        .map(|segment| (segment.base_offset(), segment.aborted_facts()))
-        .filter(|(_, facts)| facts.entries > 0)
-        .collect();
-    let forgets = is_planted(Fault::DroppedProducerSnapshot);
-    (!producers.is_empty() || !aborted.is_empty()).then(|| Snapshot {
-        states: if forgets {
-            ProducerStates::default()
-        } else {
-            producers.clone()
-        },
-        aborted,
-    })
 }
 
 impl Flushable for LogCore {

@@ -249,18 +249,7 @@ impl LogCore {
             writer.epochs.truncate_from_start(next.first_offset());
             writer.epochs_changed = true;
             self.publish_leadership(&writer);
-            let segments = self.segments.load();
-            let keep = segments
-                .iter()
-                .zip(segments.iter().skip(1))
-                // The recovery point's segment stays until the next checkpoint leaves it.
-                .take_while(|(segment, next)| {
-                    next.base_offset() <= offset && segment.base_offset() < recovery_segment
-                })
-                .count();
-            let gone = segments.iter().take(keep).cloned().collect();
-            self.segments.store(Arc::new(segments.with(0..keep, [])));
-            gone
+            self.segments.remove_before(offset, recovery_segment)
         };
         let report = RetentionReport {
             segments: gone.len(),
@@ -269,8 +258,10 @@ impl LogCore {
         };
         // Try every segment, even after an error: only the next start would remove the files that are left.
         let removed: Vec<_> = gone.iter().map(|segment| segment.remove()).collect();
-        self.thin_snapshots(checkpoint);
-        self.tidy_manifest(checkpoint, false);
+        self.snapshots
+            .prune(&self.context, &self.segments, checkpoint);
+        self.segments
+            .tidy_manifest(&self.context, checkpoint, false);
         removed.into_iter().collect::<Result<Vec<()>>>()?;
         Ok(report)
     }
@@ -334,7 +325,8 @@ impl LogCore {
                 .bytes()
                 .saturating_sub(self.uncounted_bytes(config)?);
         let found = expired(earlier.chain(facts), total_bytes, config, now_ms)?;
-        self.tidy_manifest(checkpoint, was_learned);
+        self.segments
+            .tidy_manifest(&self.context, checkpoint, was_learned);
         Ok(found)
     }
 }

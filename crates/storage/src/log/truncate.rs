@@ -21,19 +21,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::notifier::Operation;
-use super::restore::locate_open_transactions;
+use super::segments::drain;
 use super::sync::SHORTAGE_PAUSE;
 use super::transactions::{aborted_of, position_of};
 use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
 use crate::checkpoint::{self, Checkpoint, Offloaded};
-use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
+use crate::disk::{self, DirEntry, Disk, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{AbortedTransaction, facts_with};
 use crate::journal::{JournalFault, is_planted};
 use crate::leader_epoch;
-use crate::manifest::Manifest;
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
-use crate::replay::{self, Replay};
+use crate::replay::Replay;
 use crate::segment::{
     IndexBuilder, IndexPace, Segment, SegmentList, log_file_name, parse_base_offset,
     remove_if_there, remove_index_files, remove_segment_files,
@@ -185,39 +184,17 @@ impl LogCore {
         aborted.retain(|transaction| transaction.last_offset < offset);
         Ok(TruncationTarget {
             end,
-            producers: self.producers_before(&segments, at, end, checkpoint)?,
+            producers: self.snapshots.producers_before(
+                &self.context,
+                &segments,
+                at,
+                end,
+                checkpoint,
+            )?,
             aborted,
             index: segment.growing_index_up_to(offset, position)?,
             segment,
         })
-    }
-
-    pub(super) fn producers_before(
-        &self,
-        segments: &SegmentList,
-        last: usize,
-        end: LogPosition,
-        checkpoint: &Checkpoint,
-    ) -> Result<ProducerStates> {
-        let found = self.snapshot_before(end.offset);
-        let (mut from, mut producers) = found.map_or(
-            (segments[0].base_offset(), ProducerStates::default()),
-            |(at, snapshot)| (at, snapshot.states),
-        );
-        let known = checkpoint.recovery_point;
-        if checkpoint.snapshot.is_none() && (from..=end.offset).contains(&known) {
-            // The checkpoint names no snapshot if there were no producers at the recovery point.
-            (from, producers) = (known, ProducerStates::default());
-        }
-        let first = segments.containing(from);
-        let position = match segments[first].find(from)? {
-            Some(frame) => frame.position,
-            None => segments[first].size(),
-        };
-        let range = (first, position)..(last, end.position);
-        let mut producers = replay::resume(producers, segments, range)?.producers;
-        locate_open_transactions(segments, &mut producers);
-        Ok(producers)
     }
 
     /// Step 1: makes the part that stays durable, with indexes and epochs, or the next open would have to
@@ -231,11 +208,12 @@ impl LogCore {
             let epochs = writer.epochs_changed.then(|| writer.epochs.clone());
             (unsynced, unstored, epochs)
         };
-        self.drain(&target.segment)?;
+        drain(&self.context, &target.segment)?;
         for segment in unsynced.iter().chain([&target.segment]) {
-            self.sync_alone(|| segment.sync())?;
+            self.segments.sync_one(&self.context, segment)?;
         }
-        self.store_sealed(&unstored, checkpoint)?;
+        self.segments
+            .store_sealed(&self.context, &unstored, checkpoint)?;
         target.segment.store_aborted()?;
         if let Some(epochs) = epochs {
             // Including epochs of records that are to be removed: until step 2 a crash leaves the old end.
@@ -261,9 +239,8 @@ impl LogCore {
             states: target.producers.clone(),
             aborted,
         };
-        let path = self.snapshot_path(target.end.offset);
-        replace_file_named(self.context.disk(), &path, &snapshot.encode())?;
-        self.snapshots.note(target.end.offset);
+        self.snapshots
+            .store(&self.context, target.end.offset, &snapshot)?;
         Ok(Some(target.end.offset))
     }
 
@@ -275,15 +252,9 @@ impl LogCore {
         let first_open = target.producers.first_open().map(position_of);
         self.hide_epochs(writer);
         self.ends.lock().truncate(end, end.offset, first_open);
-        let segments = self.segments.load();
-        let last = segments.containing(end.segment);
         // Step 3 also removes the segments before the last one if the log starts in that.
-        let starts_here = end.segment <= self.local_start_offset();
-        let first = if starts_here { last } else { 0 };
-        let next = segments
-            .with(last + 1..segments.len(), [])
-            .with(0..first, []);
-        self.segments.store(Arc::new(next));
+        self.segments
+            .truncate(end.segment, self.local_start_offset());
         let (index, pace) = target.index.into_parts();
         segment.reopen_truncated(index, end.position);
         segment.set_aborted(&target.aborted);
@@ -313,8 +284,7 @@ impl LogCore {
             ..Checkpoint::default()
         };
         self.write_checkpoint(checkpoint, decided)?;
-        // It is written again when the next segment is sealed.
-        *self.manifest.lock() = Manifest::empty();
+        self.segments.clear_manifest();
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         if !is_planted(JournalFault::DrainAfterReset) {
@@ -360,8 +330,7 @@ impl LogCore {
         self.hide_epochs(writer);
         self.ends.lock().truncate(end, 0, first_open);
         self.starts.publish(decided);
-        self.segments
-            .store(Arc::new(SegmentList::new(vec![segment.clone()])));
+        self.segments.reset(segment.clone());
         writer.epochs = state.epochs;
         let pace = IndexPace::new(interval);
         writer.go_on_at(end, segment, pace, state.producers);

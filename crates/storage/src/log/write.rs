@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::outgoing::Outgoing;
+use super::segments::drain_for_append;
 use super::zeros::{ZEROS, zeros_ahead};
 use super::{LogCore, WriterState};
 use crate::config::{FlushPolicy, Format, LogConfig};
@@ -19,7 +20,7 @@ use crate::journal::{self, JournalFault};
 use crate::planted::{Fault, is_planted};
 use crate::producer_state::Place;
 use crate::rolling::{ActiveFacts, NextFrame, is_too_young, should_roll};
-use crate::segment::{Drain, IndexPace, NO_TIMESTAMP, Segment, SegmentList};
+use crate::segment::{IndexPace, NO_TIMESTAMP, Segment, SegmentList};
 
 /// State before an append that takes more than one write, to undo the first writes when a later one fails.
 struct UndoPoint<'a> {
@@ -77,7 +78,7 @@ impl LogCore {
 
     /// An error is harmless, since nothing is written yet.
     fn undo_point(&self, writer: &WriterState) -> Result<UndoPoint<'_>> {
-        self.drain_for_append(&writer.active)?;
+        drain_for_append(&self.context, &writer.active)?;
         Ok(UndoPoint {
             _file: writer.active.file()?,
             dir: disk::open_dir(self.context.disk(), self.context.dir())?,
@@ -103,7 +104,7 @@ impl LogCore {
             .try_for_each(|later| sync_dir().and_then(|()| later.remove()))
             .and_then(|()| sync_dir())
             .and_then(|()| active.truncate(writer.next_offset, undo_point.size))
-            .and_then(|()| self.sync_alone(|| active.sync()));
+            .and_then(|()| self.segments.sync_one(&self.context, &active));
         if let Err(error) = undone {
             self.context.go_offline(&error);
         }
@@ -113,7 +114,7 @@ impl LogCore {
         writer.written_ahead = undo_point.size;
         writer.pace = undo_point.pace;
         writer.active = active;
-        self.segments.store(undo_point.segments);
+        self.segments.restore(undo_point.segments);
     }
 
     /// Seals the active segment and begins a new one at `base_offset`.
@@ -126,14 +127,14 @@ impl LogCore {
     ) -> Result<()> {
         let old = writer.active.clone();
         if !journal::is_planted(JournalFault::RollOvertakesBuffer) {
-            self.drain_for_append(&old)?;
+            drain_for_append(&self.context, &old)?;
         }
         let interval = config.index_interval_bytes;
         // An empty segment stays unless the new one takes its file name: the checkpoint and the log start may refer to it.
         let keeps_old = old.base_offset() < base_offset;
         if keeps_old && base_offset <= self.holes_before() {
             let _wait = self.context.waits().direct(old.size());
-            self.sync_before_roll(writer)?;
+            self.segments.sync_before_roll(&self.context, &old)?;
         }
         let _wait = self.context.waits().direct(0);
         // Create the new segment before sealing the old one: if that fails (disk full), smaller appends
@@ -158,11 +159,7 @@ impl LogCore {
             }
             writer.unstored.push(old);
         }
-        let segments = self.segments.load();
-        let end = segments.len();
-        let from = if keeps_old { end } else { end - 1 };
-        let next = segments.with(from..end, [new.clone()]);
-        self.segments.store(Arc::new(next));
+        self.segments.add_active(new.clone());
         writer.active = new;
         writer.pace = IndexPace::new(interval);
         writer.written_ahead = 0;
@@ -184,25 +181,6 @@ impl LogCore {
             && writer.active.buffer_at_end(len, parts, &link.journal)
     }
 
-    /// Writes all buffered bytes of a segment. After an error the buffer keeps them.
-    pub(super) fn drain(&self, segment: &Segment) -> Result<()> {
-        let Some(link) = &self.journal else {
-            return Ok(());
-        };
-        link.journal
-            .drain_with_reserve(|| segment.drain(Drain::All))
-    }
-
-    /// As [`Self::drain`], and registers that a commit waits for it.
-    pub(super) fn drain_for_append(&self, segment: &Segment) -> Result<()> {
-        let bytes = segment.unwritten_bytes();
-        if bytes == 0 {
-            return Ok(());
-        }
-        let _wait = self.context.waits().direct(bytes);
-        self.drain(segment)
-    }
-
     /// Writes frames behind the buffered ones.
     fn write_group(
         &self,
@@ -212,7 +190,7 @@ impl LogCore {
     ) -> Result<()> {
         let active = writer.active.clone();
         if !journal::is_planted(JournalFault::AppendOvertakesBuffer) {
-            self.drain_for_append(&active)?;
+            drain_for_append(&self.context, &active)?;
         }
         let len: u64 = group.iter().map(Outgoing::len).sum();
         let _wait = self.context.waits().direct(len);

@@ -219,9 +219,7 @@ impl SegmentRepair {
         };
         let _unchanged = log.checkpoint.lock();
         log.context.check_open()?;
-        let segments = log.segments.load();
-        let current = &segments[segments.containing(segment.base_offset())];
-        if !Arc::ptr_eq(current, segment) || log.truncations() != *truncations {
+        if !log.segments.contains(segment) || log.truncations() != *truncations {
             return Ok(());
         }
         rename()?;

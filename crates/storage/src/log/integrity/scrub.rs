@@ -8,6 +8,7 @@ use crate::disk::OpenMode;
 use crate::error::{IoContext, Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
 use crate::log::LogCore;
+use crate::log::segments::drain;
 use crate::planted::{Fault, is_planted};
 use crate::segment::{Segment, log_file_name};
 use crate::walk::{Depth, Frame, Step};
@@ -104,7 +105,7 @@ impl Scrub {
         if !self.current.0.ptr_eq(&current.0) || self.current.1 != current.1 {
             (self.current, self.position, self.next_offset) = (current, 0, base_offset);
         }
-        log.drain(&segment)?;
+        drain(&log.context, &segment)?;
         let start = self.position;
         let reason = match self.verify(log, &segment, size, end) {
             Ok(()) => return Ok(Scrubbed::Sound(self.position - start)),

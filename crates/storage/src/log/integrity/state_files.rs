@@ -56,7 +56,7 @@ fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
 
 fn repair_manifest(log: &LogCore, current: &Checkpoint) -> Result<Option<PathBuf>> {
     let (disk, dir) = (log.context.disk(), log.context.dir());
-    let (path, mut manifest) = (manifest::path(dir), log.manifest.lock());
+    let (path, mut manifest) = (manifest::path(dir), log.segments.lock_manifest());
     let is_complete = || {
         let stored = Listed::load(disk, dir, Some(*current))?.manifest;
         Ok(!current.has_manifest || stored.has_entries_of(&manifest))
@@ -64,7 +64,7 @@ fn repair_manifest(log: &LogCore, current: &Checkpoint) -> Result<Option<PathBuf
     if !is_damaged(disk, &path, is_complete)? {
         return Ok(None);
     }
-    manifest.write(disk, dir, log.sealed_before(current.segment))?;
+    manifest.write(disk, dir, log.segments.sealed_before(current.segment))?;
     Ok(Some(path))
 }
 
