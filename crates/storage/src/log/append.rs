@@ -7,9 +7,8 @@ use parking_lot::MutexGuard;
 
 use super::notifier::Operation;
 use super::outgoing::{Outgoing, follower_offset, split_batches};
-use super::places::BatchPlace;
-use super::transactions::position_of;
-use super::{LogCore, LogEvent, LogPosition, WriterState};
+use super::position::{LogPosition, position_of};
+use super::{LogCore, LogEvent, WriterState};
 use crate::config::{FlushPolicy, LogConfig};
 use crate::error::{Result, StorageError};
 use crate::index::AbortedTransaction;
@@ -154,7 +153,7 @@ impl LogCore {
                         log_append_time_ms: Some(timestamp_ms),
                         duplicate: true,
                         log_start_offset: self.log_start_offset(),
-                        truncations: self.truncations(),
+                        truncations: self.offsets.truncations(),
                     }));
                 }
                 Verdict::Forgotten { before } => {
@@ -234,30 +233,16 @@ impl LogCore {
         frames: &[Outgoing],
         is_buffered: bool,
     ) {
-        let mut ends = self.ends.lock();
-        ends.buffer(if is_buffered { frames } else { &[] });
-        writer.is_journaled = ends.is_journaled();
-        // Note the markers before `first_open` moves on. Otherwise the last stable offset could pass these
-        // transactions before their markers are durable.
-        for ended in completed {
-            ends.note_marker(ended);
-        }
-        ends.first_open = writer.producers.first_open().map(position_of);
+        let first_open = writer.producers.first_open().map(position_of);
         let end = LogPosition {
             offset: writer.next_offset,
             segment: writer.active.base_offset(),
             position: writer.active.size(),
         };
-        ends.end = end;
-        let first = frames
-            .first()
-            .and_then(|frame| BatchPlace::of_appended(frame, end.segment));
-        if let Some((enrolled, first)) = ends.enrolled.as_mut().zip(first) {
-            enrolled.recent.note(end.segment, first);
-        }
-        if let Some(commit) = &mut ends.commit {
-            commit.note_append(first, end);
-        }
+        writer.is_journaled =
+            self.offsets
+                .lock()
+                .advance_end(end, frames, completed, first_open, is_buffered);
     }
 
     fn summary(&self, frames: &[Outgoing], mode: AppendMode) -> Appended {
@@ -278,7 +263,7 @@ impl LogCore {
             log_append_time_ms,
             duplicate: false,
             log_start_offset: self.log_start_offset(),
-            truncations: self.truncations(),
+            truncations: self.offsets.truncations(),
         }
     }
 

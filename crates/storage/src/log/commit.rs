@@ -3,171 +3,24 @@
 //! The owner of the log sets the high watermark with [`LogCore::advance_high_watermark`]: on the leader from the reports of the
 //! followers, on a follower from the answers of the leader. In a log without replicas, a record is committed when its flush
 //! policy acknowledges it.
-//!
-//! Invariants: the high watermark never falls, unless a truncation removes records below it; it lies between two batches.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use super::ends::LogEnds;
 use super::notifier::WaiterKey;
-use super::places::BatchPlace;
-use super::{Acknowledged, Appended, LogCore, LogEvent, LogPosition, Role};
+use super::position::LogPosition;
+use super::{Acknowledged, Appended, LogCore, LogEvent, Role};
 use crate::config::FlushPolicy;
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
 use crate::record::RecordError;
 use crate::segment::SegmentList;
 
-/// How many appends are remembered. When followers are further behind, the index is asked.
-const MAX_PENDING: usize = 1024;
-
-/// How far a replicated log is committed.
-#[derive(Clone, Debug)]
-pub(super) struct CommitMark {
-    committed: LogPosition,
-    /// The appends behind it. The high watermark moves on, and followers read, without a lookup.
-    pending: VecDeque<PendingAppend>,
-    /// Where the last stable offset stays until the high watermark reaches the second offset: after a start it is not
-    /// known which of the transactions that ended before have an end marker that is not committed.
-    unsettled: Option<(LogPosition, i64)>,
-}
-
-/// An append that is not committed.
-#[derive(Clone, Copy, Debug)]
-struct PendingAppend {
-    end: LogPosition,
-    /// Its first batch, if that is in the same segment as its end.
-    first: Option<BatchPlace>,
-}
-
-impl CommitMark {
-    /// The high watermark.
-    pub(super) fn offset(&self) -> i64 {
-        self.committed.offset
-    }
-
-    /// Notes an append that begins with the batch `first`, and ends at `end`.
-    pub(super) fn note_append(&mut self, first: Option<BatchPlace>, end: LogPosition) {
-        if self.pending.len() == MAX_PENDING {
-            self.pending.pop_front();
-        }
-        self.pending.push_back(PendingAppend { end, first });
-    }
-
-    /// Where a batch ends at `offset`, if that is remembered.
-    fn end_at(&self, offset: i64) -> Option<LogPosition> {
-        let at = self.pending.partition_point(|it| it.end.offset < offset);
-        let found = self.pending.get(at).map(|it| it.end);
-        found.filter(|end| end.offset == offset)
-    }
-
-    /// The batch that begins at `offset` in this segment, if that is remembered.
-    fn batch_at(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
-        let at = self.pending.partition_point(|it| it.end.offset <= offset);
-        let append = self
-            .pending
-            .get(at)
-            .filter(|it| it.end.segment == segment)?;
-        append.first.filter(|batch| batch.base_offset == offset)
-    }
-
-    fn advance(&mut self, to: LogPosition) {
-        if to.offset <= self.committed.offset {
-            return;
-        }
-        self.committed = to;
-        let done = self
-            .pending
-            .partition_point(|it| it.end.offset <= to.offset);
-        self.pending.drain(..done);
-        self.unsettled = self.unsettled.filter(|(_, until)| to.offset < *until);
-    }
-
-    /// Records that the log now ends at `end`, and that records from `first_cut` on were removed: all records if the log was
-    /// reset.
-    pub(super) fn truncate(&mut self, end: LogPosition, first_cut: i64) {
-        self.pending.retain(|it| it.end.offset < first_cut);
-        if self.committed.offset >= first_cut {
-            self.committed = end;
-        }
-        if let Some((at, until)) = &mut self.unsettled {
-            *until = end.offset.min(*until);
-            self.unsettled = (self.committed.offset < *until).then_some((*at, *until));
-        }
-    }
-}
-
-impl LogEnds {
-    /// The high watermark. `always` says that the flush policy is [`FlushPolicy::Always`].
-    pub(super) fn acknowledged(&self, always: bool) -> LogPosition {
-        match &self.commit {
-            Some(commit) => commit.committed,
-            None if always => self.durable,
-            None => self.end,
-        }
-    }
-
-    /// The batch that begins at `offset` in this segment, if it needs no lookup. Followers and consumers at the end ask for these.
-    pub(super) fn remembered_batch(&self, segment: i64, offset: i64) -> Option<BatchPlace> {
-        let uncommitted = self
-            .commit
-            .as_ref()
-            .and_then(|commit| commit.batch_at(segment, offset));
-        uncommitted.or_else(|| self.enrolled.as_ref()?.recent.find(segment, offset))
-    }
-
-    /// The position of a high watermark at `offset`, if it needs no lookup.
-    fn remembered_end(&self, offset: i64) -> Option<LogPosition> {
-        let commit = self.commit.as_ref().filter(|_| offset < self.end.offset);
-        match commit {
-            Some(commit) if offset <= commit.offset() => Some(commit.committed),
-            Some(commit) => commit.end_at(offset),
-            None => Some(self.end),
-        }
-    }
-
-    /// Raises the high watermark of a replicated log.
-    fn commit_to(&mut self, position: LogPosition) {
-        if let Some(commit) = &mut self.commit {
-            commit.advance(position);
-            let high_watermark = commit.offset();
-            self.forget_markers_before(high_watermark);
-        }
-    }
-
-    /// The position that limits the last stable offset, apart from open transactions.
-    pub(super) fn unsettled(&self) -> Option<LogPosition> {
-        let commit = self.commit.as_ref()?;
-        commit.unsettled.map(|(at, _)| at)
-    }
-
-    /// From here on records wait for other replicas. `committed` is what this log committed alone, or, after a start,
-    /// `None`: then nothing above `start` is known to be committed.
-    pub(super) fn replicate(&mut self, committed: Option<LogPosition>, start: LogPosition) {
-        let end = self.end.offset;
-        let unsettled = committed.is_none() && start.offset < end;
-        self.commit.get_or_insert_with(|| CommitMark {
-            committed: committed.unwrap_or(start),
-            pending: VecDeque::new(),
-            unsettled: unsettled.then_some((start, end)),
-        });
-    }
-
-    /// This is the only replica: what it has durably is committed.
-    pub(super) fn stop_replicating(&mut self) {
-        if self.commit.take().is_some() {
-            self.forget_markers_before(self.durable.offset);
-        }
-    }
-}
-
 impl LogCore {
     /// Whether records wait for other replicas before they are committed.
     pub fn is_replicated(&self) -> bool {
-        self.ends.committed().is_some()
+        self.offsets.is_replicated()
     }
 
     /// The flush policy of [`Self::config`], without the cost of a counted reference.
@@ -182,22 +35,22 @@ impl LogCore {
     /// An I/O error or [`crate::StorageError::Damaged`] when the batch at `offset` has to be looked up and cannot be.
     pub fn advance_high_watermark(&self, offset: i64) -> Result<i64> {
         if self
-            .ends
+            .offsets
             .committed()
             .is_none_or(|committed| committed >= offset)
         {
             return Ok(self.high_watermark());
         }
-        let mut ends = self.ends.lock();
+        let mut ends = self.offsets.lock();
         if let Some(position) = ends.remembered_end(offset) {
             ends.commit_to(position);
         } else {
-            let truncations = ends.truncations;
+            let truncations = ends.truncations();
             drop(ends);
             let position = self.retry_if_replaced(|segments| position_at(segments, offset))?;
-            ends = self.ends.lock();
+            ends = self.offsets.lock();
             // After a truncation the position may be another record's; the next report comes soon.
-            if ends.truncations == truncations {
+            if ends.truncations() == truncations {
                 ends.commit_to(position);
             }
         }

@@ -185,7 +185,7 @@ impl LogCore {
         options: &'a CompactionOptions,
         keeps_tombstones: bool,
     ) -> Result<Option<(Run<'a>, Vec<Input>)>> {
-        let truncations = self.truncations();
+        let truncations = self.offsets.truncations();
         let config = self.context.config_full();
         let range = self.cleanable(times.now_ms)?;
         if range.dirty_bytes == 0 {
@@ -481,7 +481,7 @@ impl LogCore {
 
     /// Whether the log was not truncated since the run began and still has these segments.
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
-        self.truncations() == run.truncations
+        self.offsets.truncations() == run.truncations
             && run.range.end <= self.compacted.limit.load(Ordering::Acquire)
             && inputs
                 .iter()
@@ -502,7 +502,7 @@ impl LogCore {
     fn note_compacted(&self, run: &Run<'_>, before: i64) -> Result<(), Stop> {
         let mut checkpoint = self.checkpoint.lock();
         self.context.check_open()?;
-        if self.truncations() != run.truncations {
+        if self.offsets.truncations() != run.truncations {
             return Err(Stop::Interrupted);
         }
         let next = Checkpoint {

@@ -31,7 +31,7 @@ impl LogCore {
     /// # Errors
     /// As [`LogCore::append_batches`].
     pub fn append_at(&self, bytes: Bytes, mode: AppendMode, expected: i64) -> Result<Conditional> {
-        let truncations = self.truncations();
+        let truncations = self.offsets.truncations();
         let early = is_planted(Fault::ConditionOutsideLock).then(|| self.high_watermark());
         let appended = self.append_frames(split_batches(bytes)?, mode, |writer| {
             match early.unwrap_or(writer.next_offset) {

@@ -48,7 +48,6 @@ mod compacted;
 mod conditional;
 mod context;
 mod embedded;
-mod ends;
 mod gaps;
 mod history;
 pub mod integrity;
@@ -56,9 +55,10 @@ mod journaled;
 mod lifecycle;
 mod notifier;
 mod offload;
+mod offsets;
 mod open;
 mod outgoing;
-mod places;
+mod position;
 mod read;
 mod report;
 mod restore;
@@ -100,8 +100,7 @@ pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
 pub use trim::RetentionReport;
 
-pub(crate) use ends::LogPosition;
-pub(crate) use journaled::TakenEntry;
+pub(crate) use offsets::TakenEntry;
 pub(crate) use snapshots::read_snapshot;
 
 use crate::checkpoint::Checkpoint;
@@ -113,9 +112,9 @@ use crate::producer_state::{ProducerStates, ProducerSummary};
 use crate::segment::{IndexPace, Segment};
 use compacted::Compacted;
 use context::LogContext;
-use ends::Ends;
 use history::FirstFlush;
 use journaled::JournalLink;
+use offsets::PublishedOffsets;
 use role::Leadership;
 use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
@@ -192,7 +191,7 @@ pub struct LogCore {
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
 
-    ends: Ends,
+    offsets: PublishedOffsets,
     writer: Mutex<WriterState>,
 
     durability: Durability,
@@ -244,7 +243,7 @@ impl LogCore {
 
     /// Offset that the next record gets.
     pub fn log_end_offset(&self) -> i64 {
-        self.ends.end()
+        self.offsets.end()
     }
 
     /// Bytes that were appended since the log was opened, also of records deleted since.
@@ -254,13 +253,13 @@ impl LogCore {
 
     /// First offset that is not yet synced: a power loss can take records from here on.
     pub fn durable_end(&self) -> i64 {
-        self.ends.durable()
+        self.offsets.durable()
     }
 
     /// First offset that is not committed. In a log without replicas the durable end under
     /// [`FlushPolicy::Always`], the log end otherwise; else see [`Self::advance_high_watermark`].
     pub fn high_watermark(&self) -> i64 {
-        self.ends.acknowledged(|| self.context.flushes_always())
+        self.offsets.high_watermark(&self.context)
     }
 
     /// Another name of [`Self::high_watermark`].

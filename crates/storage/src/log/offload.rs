@@ -10,8 +10,9 @@
 
 use std::path::Path;
 
+use super::position::LogPosition;
 use super::starts::max_ms_in;
-use super::{LogCore, LogPosition, RetentionReport, snapshots};
+use super::{LogCore, RetentionReport, snapshots};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::disk::{DirEntry, Disk, OpenMode, replace_file_named};
@@ -184,7 +185,7 @@ impl LogCore {
     /// # Errors
     /// An I/O error or [`StorageError::Damaged`]; the segments stay then.
     pub fn offload_before(&self, offset: i64) -> Result<RetentionReport> {
-        let (truncations, end) = (self.truncations(), self.offloadable_end(offset));
+        let (truncations, end) = (self.offsets.truncations(), self.offloadable_end(offset));
         if end <= self.local_start_offset() {
             return Ok(RetentionReport::default());
         }
@@ -200,7 +201,7 @@ impl LogCore {
         let segments = self.segments.load_full();
         let kept = segments.containing(end.min(checkpoint.segment));
         let local_start = segments[kept].base_offset();
-        if self.truncations() != truncations
+        if self.offsets.truncations() != truncations
             || local_start <= self.local_start_offset()
             || !self.may_start_at(local_start)
         {

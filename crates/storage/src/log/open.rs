@@ -10,18 +10,18 @@ use parking_lot::Mutex;
 
 use super::compacted::Compacted;
 use super::context::LogContext;
-use super::ends::Ends;
 use super::history::FirstFlush;
 use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
+use super::offsets::PublishedOffsets;
+use super::position::{LogPosition, position_of};
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::role::Leadership;
 use super::segments::Segments;
 use super::snapshots::{self, Snapshots, locate_open_transactions, snapshot_of};
 use super::starts::Starts;
 use super::sync::Durability;
-use super::transactions::position_of;
-use super::{History, Log, LogCore, LogPosition, Role, WriterState, offload, truncate};
+use super::{History, Log, LogCore, Role, WriterState, offload, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
@@ -128,7 +128,7 @@ impl Log {
             segments: Segments::new(recovered.segments, recovered.manifest),
             leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
-            ends: Ends::new(recovered.end, recovered.first_open),
+            offsets: PublishedOffsets::new(recovered.end, recovered.first_open),
             starts: Starts::new(&recovered.checkpoint),
             compacted: Compacted::new(&recovered.checkpoint),
             appended_bytes: AtomicU64::new(0),

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ends::LogEnds;
+use super::LogCore;
 use super::integrity::sound_prefix_len;
 use super::notifier::Operation;
-use super::places::BatchPlace;
-use super::{LogCore, LogPosition};
+use super::offsets::{BatchPlace, LogEnds};
+use super::position::LogPosition;
 use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
@@ -166,7 +166,7 @@ impl LogCore {
         }
         let active = segments.last();
         let (limit, remembered) = {
-            let ends = self.ends.lock();
+            let ends = self.offsets.lock();
             (
                 self.position_of_limit(&ends, limit),
                 ends.remembered_batch(active.base_offset(), from),
@@ -198,9 +198,9 @@ impl LogCore {
         let is_always = || self.context.flushes_always();
         match limit {
             ReadLimit::Stable => ends.last_stable(is_always()),
-            ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => ends.end,
+            ReadLimit::Acknowledged if is_planted(Fault::ReadBeyondHighWatermark) => ends.end(),
             ReadLimit::Acknowledged => ends.acknowledged(is_always()),
-            ReadLimit::End => ends.end,
+            ReadLimit::End => ends.end(),
         }
     }
 

@@ -9,7 +9,8 @@
 
 use std::sync::Arc;
 
-use super::{AppendMode, LogCore, LogEvent, LogPosition, WriterState};
+use super::position::LogPosition;
+use super::{AppendMode, LogCore, LogEvent, WriterState};
 use crate::error::{Result, StorageError};
 use crate::leader_epoch::EpochStart;
 use crate::planted::{Fault, is_planted};
@@ -191,7 +192,7 @@ impl LogCore {
             if is_replicated {
                 self.replicate(before);
             } else {
-                self.ends.lock().stop_replicating();
+                self.offsets.lock().stop_replicating();
             }
             self.publish_leadership(&writer);
             writer.epochs.start_of(epoch).unwrap_or(writer.next_offset)
@@ -229,7 +230,7 @@ impl LogCore {
             segment: segments[segments.containing(start)].base_offset(),
             position: 0,
         };
-        let mut ends = self.ends.lock();
+        let mut ends = self.offsets.lock();
         // A log that was just opened may hold what no other replica has.
         let committed = (before != Role::Alone).then(|| ends.acknowledged(always));
         ends.replicate(committed, start);

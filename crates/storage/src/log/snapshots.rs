@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::context::LogContext;
-use super::ends::LogPosition;
+use super::position::LogPosition;
 use super::segments::Segments;
 use crate::checkpoint::Checkpoint;
 use crate::disk::{Disk, read_file, replace_file_named};

@@ -10,19 +10,17 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::acknowledge::FlushGroup;
-use super::ends::LogEnds;
-use super::journaled::BufferId;
 use super::notifier::Operation;
+use super::offsets::FlushPoint;
+use super::position::LogPosition;
 use super::segments::SyncTarget;
 use super::snapshots::snapshot_of;
-use super::{LogCore, LogEvent, LogPosition};
+use super::{LogCore, LogEvent};
 use crate::checkpoint::Checkpoint;
 use crate::disk;
 use crate::error::{Result, StorageError};
 use crate::flush::{FlushQueue, Flushable, Work};
-use crate::journal::{self, JournalFault};
 use crate::leader_epoch::LeaderEpochs;
-use crate::planted::{Fault, is_planted};
 use crate::producer_state::Snapshot;
 use crate::segment::Segment;
 use crate::threads::Threads;
@@ -46,26 +44,12 @@ pub(super) struct Durability {
     timer_queued: AtomicBool,
 }
 
-/// The data that one flush covers.
-struct FlushTarget {
-    end: LogPosition,
-    files: SyncTarget,
-    /// Number of undone writes before it.
-    undos: u64,
-    /// Whether it has so few bytes that the journal should serve the next ones.
-    is_small: bool,
-    buffer: Option<BufferId>,
-}
-
-/// The data that the first half of a flush has synced.
+/// The result of the first half of a flush.
 #[derive(Clone, Copy, Debug)]
 struct Synced {
-    end: LogPosition,
-    /// Number of truncations before it.
+    point: FlushPoint,
+    /// Number of truncations before the flush.
     truncations: u64,
-    undos: u64,
-    is_small: bool,
-    buffer: Option<BufferId>,
 }
 
 /// The data that one checkpoint writes.
@@ -77,27 +61,6 @@ struct CheckpointWork {
     /// appends need not wait while it is encoded.
     snapshot: Option<Snapshot>,
     epochs: Option<LeaderEpochs>,
-}
-
-impl LogEnds {
-    /// Bytes of the active segment, up to its size `end`, that the next flush has to write.
-    pub(super) fn unflushed_bytes(&self, end: u64) -> u64 {
-        if self.durable.segment == self.end.segment {
-            end.saturating_sub(self.durable.position)
-        } else {
-            end
-        }
-    }
-
-    /// Moves the durable end to `end`, unless the journal has moved it further meanwhile.
-    pub(super) fn raise_durable(&mut self, end: LogPosition) {
-        if end >= self.durable {
-            self.durable = end;
-            if self.commit.is_none() {
-                self.forget_markers_before(end.offset);
-            }
-        }
-    }
 }
 
 impl LogCore {
@@ -138,20 +101,18 @@ impl LogCore {
         is_awaited: bool,
     ) -> Result<Option<Synced>> {
         self.context.check_not_abandoned()?;
-        let truncations = self.truncations();
-        let target = self.flush_target(is_awaited);
-        if self.is_synced(target.end.offset)
-            && target.files.segments.len() == 1
-            && !target.files.sync_dir
-        {
+        let truncations = self.offsets.truncations();
+        let (target, point) = self.flush_target(is_awaited);
+        let is_synced = self.offsets.lock().is_synced(point.end_offset());
+        if is_synced && target.segments.len() == 1 && !target.sync_dir {
             return Ok(None);
         }
-        let open = match target.files.open(&self.context) {
+        let open = match target.open(&self.context) {
             Ok(open) => open,
             Err(error) => {
                 // Before anything else, or the next flush would skip these segments and report them as
                 // durable.
-                self.put_back(target.files);
+                self.put_back(target);
                 if !may_repeat(&error) {
                     self.context.go_offline(&error);
                 }
@@ -161,7 +122,7 @@ impl LogCore {
         let started = self.context.threads().now();
         let result = self
             .segments
-            .sync(&self.context, &target.files, &open)
+            .sync(&self.context, &target, &open)
             .and_then(|()| {
                 let has_syncs = is_awaited && self.first_flush.is_pending();
                 let _wait = has_syncs.then(|| self.context.waits().indirect());
@@ -173,47 +134,24 @@ impl LogCore {
             if error.is_shortage() {
                 // The owner could not note the first flush, so the flush does not count yet. The next one
                 // syncs all of it again.
-                self.put_back(target.files);
+                self.put_back(target);
             } else {
                 self.context.go_offline(&error);
             }
             return Err(error);
         }
-        Ok(Some(Synced {
-            end: target.end,
-            truncations,
-            undos: target.undos,
-            is_small: target.is_small,
-            buffer: target.buffer,
-        }))
-    }
-
-    /// Whether the records before `offset` are synced in their segments, and acknowledged as durable.
-    pub(super) fn is_synced(&self, offset: i64) -> bool {
-        let ends = self.ends.lock();
-        if journal::is_planted(JournalFault::CheckpointWithoutSync) {
-            return ends.durable.offset >= offset;
-        }
-        ends.synced.is_some_and(|synced| synced.offset >= offset)
+        Ok(Some(Synced { point, truncations }))
     }
 
     /// The second half of a flush: acknowledges what the first half synced.
     fn acknowledge_synced(&self, synced: Synced) {
-        let mut end = synced.end;
         let is_enrolled = {
-            let mut ends = self.ends.lock();
-            if is_planted(Fault::OverstatedFlush) {
-                end = ends.end;
-            }
-            ends.raise_durable(end);
-            if ends.undos == synced.undos && ends.synced <= Some(end) {
-                ends.synced = Some(end);
-            }
-            ends.anchor(synced.buffer, synced.end);
-            ends.enrolled.is_some()
+            let mut ends = self.offsets.lock();
+            ends.complete_flush(synced.point);
+            ends.is_enrolled()
         };
         self.report_durable(&self.durability.reporting.lock());
-        if synced.is_small {
+        if synced.point.is_small() {
             self.after_small_flush(is_enrolled);
         }
     }
@@ -250,7 +188,7 @@ impl LogCore {
 
     fn second_half(&self) -> Option<Work> {
         if let Some(synced) = self.durability.synced.lock().take() {
-            if synced.truncations != self.truncations() {
+            if synced.truncations != self.offsets.truncations() {
                 // Other records may have the offsets that were synced, so sync again.
                 self.durability.flush_queue.request();
             } else {
@@ -260,27 +198,21 @@ impl LogCore {
         self.durability.flush_queue.end().then_some(Work::Flush)
     }
 
-    fn flush_target(&self, is_awaited: bool) -> FlushTarget {
+    fn flush_target(&self, is_awaited: bool) -> (SyncTarget, FlushPoint) {
         let mut writer = self.writer.lock();
         let mut segments = std::mem::take(&mut writer.unsynced);
         segments.push(writer.active.clone());
         let sync_dir = std::mem::take(&mut writer.dir_changed);
-        let mut ends = self.ends.lock();
-        let is_small = self.is_small_flush(&ends);
-        if ends.end.offset > ends.durable.offset {
-            writer.last_flush_bytes = ends.unflushed_bytes(ends.end.position);
+        let mut ends = self.offsets.lock();
+        if ends.end().offset > ends.durable().offset {
+            writer.last_flush_bytes = ends.unflushed_bytes(ends.end().position);
         }
-        FlushTarget {
-            end: ends.end,
-            files: SyncTarget {
-                segments,
-                sync_dir,
-                awaited_from: is_awaited.then_some(ends.durable),
-            },
-            undos: ends.undos,
-            is_small,
-            buffer: self.begin_direct_flush(&mut ends, is_small),
-        }
+        let target = SyncTarget {
+            segments,
+            sync_dir,
+            awaited_from: is_awaited.then_some(ends.durable()),
+        };
+        (target, ends.begin_flush(&self.context))
     }
 
     /// Puts the segments back on the list of the next flush. The active segment is left out, because every
@@ -359,7 +291,7 @@ impl LogCore {
         let snapshot = snapshot.or_else(|| (!clean && !is_short).then(Snapshot::default));
         let epochs = std::mem::take(&mut writer.epochs_changed).then(|| writer.epochs.clone());
         CheckpointWork {
-            end: self.ends.lock().end,
+            end: self.offsets.lock().end(),
             active: writer.active.clone(),
             sealed: std::mem::take(&mut writer.unstored),
             snapshot,

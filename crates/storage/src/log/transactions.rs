@@ -10,98 +10,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ends::LogEnds;
 use super::outgoing::split_batches;
 use super::read::{LogSlice, ReadLimit, SliceBytes};
-use super::{AppendMode, Appended, LogCore, LogPosition};
+use super::{AppendMode, Appended, LogCore};
 use crate::error::{Result, StorageError};
 use crate::index::AbortedTransaction;
-use crate::producer_state::{Completed, EndMarker, Open, OpenTransaction, VerificationGuard};
+use crate::producer_state::{EndMarker, OpenTransaction, VerificationGuard};
 use crate::record::control::EndTxnMarker;
 use crate::replay;
 use crate::segment::SegmentList;
 
-/// A transaction whose end marker is in the log but not acknowledged.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PendingMarker {
-    first: LogPosition,
-    /// Offset of the marker.
-    marker: i64,
-}
-
-impl PendingMarker {
-    pub(super) fn of(completed: &Completed) -> Self {
-        Self {
-            first: position_of(&completed.open),
-            marker: completed.last_offset,
-        }
-    }
-
-    /// Whether its end marker is before `offset`.
-    pub(super) fn is_before(&self, offset: i64) -> bool {
-        self.marker < offset
-    }
-}
-
-/// Where a transaction begins.
-pub(super) fn position_of(open: &Open) -> LogPosition {
-    // The position is unknown when the log could not be read during recovery. `i64::MIN` then lets readers
-    // of committed records see nothing, in any segment.
-    let (segment, position) = open
-        .place
-        .map_or((i64::MIN, 0), |place| (place.segment, place.position));
-    LogPosition {
-        offset: open.first_offset,
-        segment,
-        position,
-    }
-}
-
-impl LogEnds {
-    /// The last stable offset, with its position. `always` says that the flush policy is
-    /// [`FlushPolicy::Always`].
-    pub(super) fn last_stable(&self, always: bool) -> LogPosition {
-        let acknowledged = self.acknowledged(always);
-        // Without replicas, and under the other policies, a marker is acknowledged as soon as it is written.
-        let waits = always || self.commit.is_some();
-        let first_pending = self.pending_markers.first_key_value().filter(|_| waits);
-        first_pending
-            .map(|(_, pending)| pending.first)
-            .into_iter()
-            .chain(self.first_open)
-            .chain(self.unsettled())
-            .chain([acknowledged])
-            .min_by_key(|position| position.offset)
-            .unwrap_or(acknowledged)
-    }
-
-    /// Forgets the markers that are acknowledged now, so that the last stable offset can pass their
-    /// transactions.
-    pub(super) fn forget_markers_before(&mut self, acknowledged: i64) {
-        if !self.pending_markers.is_empty() {
-            self.pending_markers
-                .retain(|_, pending| !pending.is_before(acknowledged));
-        }
-    }
-
-    /// Notes an end marker that was appended but is not acknowledged.
-    pub(super) fn note_marker(&mut self, completed: &Completed) {
-        let pending = PendingMarker::of(completed);
-        self.pending_markers.insert(pending.first.offset, pending);
-    }
-}
-
 impl LogCore {
-    pub(super) fn last_stable_position(&self) -> LogPosition {
-        let always = self.context.flushes_always();
-        self.ends.lock().last_stable(always)
-    }
-
     /// The last stable offset: the first offset of the earliest transaction that is open or whose end
     /// marker is not acknowledged, or else the high watermark. Never below the log start.
     pub fn last_stable_offset(&self) -> i64 {
-        self.last_stable_position()
-            .offset
+        self.offsets
+            .last_stable(&self.context)
             .max(self.log_start_offset())
     }
 

@@ -135,7 +135,7 @@ impl LogCore {
         let sealed_end = segments.get(count).map(|kept| kept.base_offset());
         let mut new_start = sealed_end.unwrap_or(i64::MAX);
         if checkpoint.segment < new_start {
-            let truncations = self.truncations();
+            let truncations = self.offsets.truncations();
             drop(checkpoint);
             if sealed_end.is_none() {
                 new_start = self.roll_if_end(&config, &segments, checked_end)?;
@@ -144,7 +144,7 @@ impl LogCore {
             self.checkpoint()?;
             checkpoint = self.checkpoint.lock();
             self.context.check_open()?;
-            if self.truncations() != truncations {
+            if self.offsets.truncations() != truncations {
                 // Young records may have the offsets now of those that were checked.
                 return Ok(RetentionReport {
                     next_ms: Some(now_ms),
@@ -210,7 +210,8 @@ impl LogCore {
         checkpoint: &mut MutexGuard<'_, Checkpoint>,
     ) -> Result<RetentionReport> {
         let offset = offset.max(self.log_start_offset());
-        if !self.is_synced(offset) {
+        let is_synced = self.offsets.lock().is_synced(offset);
+        if !is_synced {
             // Or a power loss could leave an end that lies before the start.
             self.flush()?;
         }

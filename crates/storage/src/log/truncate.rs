@@ -21,10 +21,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::notifier::Operation;
+use super::position::{LogPosition, position_of};
 use super::segments::drain;
 use super::sync::SHORTAGE_PAUSE;
-use super::transactions::{aborted_of, position_of};
-use super::{LogCore, LogEvent, LogPosition, WriterState, snapshots};
+use super::transactions::aborted_of;
+use super::{LogCore, LogEvent, WriterState, snapshots};
 use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
@@ -251,7 +252,7 @@ impl LogCore {
         self.compacted.truncate(end.offset);
         let first_open = target.producers.first_open().map(position_of);
         self.hide_epochs(writer);
-        self.ends.lock().truncate(end, end.offset, first_open);
+        self.offsets.lock().truncate(end, end.offset, first_open);
         // Step 3 also removes the segments before the last one if the log starts in that.
         self.segments
             .truncate(end.segment, self.local_start_offset());
@@ -328,7 +329,7 @@ impl LogCore {
         // offset.
         let first_open = state.producers.first_open().map(position_of);
         self.hide_epochs(writer);
-        self.ends.lock().truncate(end, 0, first_open);
+        self.offsets.lock().truncate(end, 0, first_open);
         self.starts.publish(decided);
         self.segments.reset(segment.clone());
         writer.epochs = state.epochs;

@@ -91,7 +91,7 @@ impl LogCore {
     /// Removes frames that were written before a later one of the same append failed. No reader has seen
     /// them. If they cannot be removed, the log goes offline.
     fn undo_groups(&self, writer: &mut WriterState, undo_point: UndoPoint<'_>) {
-        self.ends.lock().require_sync();
+        self.offsets.lock().require_sync();
         let active = undo_point.segments.last().clone();
         let now = self.segments.load_full();
         let later: Vec<_> = now.iter_from(undo_point.segments.len()).collect();
@@ -207,7 +207,7 @@ impl LogCore {
         let mut zeros = if saves_space || self.expects_journal(config.flush, writer) {
             0
         } else {
-            let unflushed = self.ends.lock().unflushed_bytes(start) + len;
+            let unflushed = self.offsets.lock().unflushed_bytes(start) + len;
             let flush_bytes = unflushed.max(writer.last_flush_bytes);
             zeros_ahead(config, writer.written_ahead, start, len, flush_bytes)
         };
@@ -270,7 +270,7 @@ impl LogCore {
     /// Truncates the file after a failed write. Otherwise recovery could take the remains of the write for
     /// a batch that follows a later, shorter append. If truncating fails, the log goes offline.
     fn undo_write(&self, writer: &mut WriterState) {
-        self.ends.lock().require_sync();
+        self.offsets.lock().require_sync();
         let active = &writer.active;
         let cut = active.file().and_then(|file| {
             file.set_len(active.size())

@@ -47,7 +47,7 @@ impl SegmentRepair {
     /// # Errors
     /// An I/O error.
     pub fn of_open_log(log: &Arc<Log>, base_offset: i64) -> Result<Option<Self>> {
-        let truncations = log.truncations();
+        let truncations = log.offsets.truncations();
         let (segment, epochs) = {
             let (mut writer, segments) = (log.writer.lock(), log.segments.load_full());
             log.context.check_open()?;
@@ -219,7 +219,7 @@ impl SegmentRepair {
         };
         let _unchanged = log.checkpoint.lock();
         log.context.check_open()?;
-        if !log.segments.contains(segment) || log.truncations() != *truncations {
+        if !log.segments.contains(segment) || log.offsets.truncations() != *truncations {
             return Ok(());
         }
         rename()?;

@@ -101,7 +101,7 @@ impl Scrub {
         if self.offsets.start.max(base_offset) >= self.offsets.end.min(end) {
             return Ok(Scrubbed::Finished);
         }
-        let current = (Arc::downgrade(&segment), log.truncations());
+        let current = (Arc::downgrade(&segment), log.offsets.truncations());
         if !self.current.0.ptr_eq(&current.0) || self.current.1 != current.1 {
             (self.current, self.position, self.next_offset) = (current, 0, base_offset);
         }

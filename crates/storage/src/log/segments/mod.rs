@@ -129,8 +129,8 @@ impl Segments {
     }
 }
 
-/// Whether a list is not empty, and each of the segments at these indexes begins after its predecessor.
+/// Whether a list is not empty, and none of the segments at these indexes begins before its predecessor.
 fn is_ordered(list: &SegmentList, mut indexes: Range<usize>) -> bool {
     list.len() > 0
-        && indexes.all(|at| at == 0 || list[at - 1].base_offset() < list[at].base_offset())
+        && indexes.all(|at| at == 0 || list[at - 1].base_offset() <= list[at].base_offset())
 }

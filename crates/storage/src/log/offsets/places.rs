@@ -1,6 +1,6 @@
 //! The places of the newest batches, so that a reader at the end of a log needs no lookup.
 
-use super::outgoing::Outgoing;
+use crate::log::outgoing::Outgoing;
 use crate::walk::Frame;
 
 /// Number of appends that [`RecentBatches`] has.
@@ -8,10 +8,10 @@ const RECENT: usize = 8;
 
 /// The place of a batch in its segment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct BatchPlace {
-    pub(super) base_offset: i64,
-    pub(super) position: u64,
-    pub(super) len: u64,
+pub(crate) struct BatchPlace {
+    pub(crate) base_offset: i64,
+    pub(crate) position: u64,
+    pub(crate) len: u64,
 }
 
 impl From<&Frame> for BatchPlace {
