@@ -19,7 +19,7 @@ impl LogCore {
             return;
         }
         self.withdraw_stream();
-        let _compacting = self.compacted.compacting.lock();
+        let _compacting = self.compacted.lock();
         // Wait for all work on the folder by taking its locks. Work that takes them later sees that the log
         // is closed.
         let _checkpoint = self.checkpoint.lock();
@@ -46,7 +46,7 @@ impl LogCore {
             return Ok(());
         }
         // Wait for a running compaction, which ends soon because `closed` is set.
-        let _compacting = self.compacted.compacting.lock();
+        let _compacting = self.compacted.lock();
         self.withdraw_stream();
         let result = match self.context.offline_reason() {
             Some(_) => Ok(()),

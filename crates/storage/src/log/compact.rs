@@ -9,7 +9,6 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::LogCore;
@@ -77,9 +76,7 @@ impl LogCore {
         let bounds = Bounds {
             log_start,
             compacted_before,
-            last_stable: self
-                .last_stable_offset()
-                .min(self.compacted.limit.load(Ordering::Acquire)),
+            last_stable: self.last_stable_offset().min(self.compacted.limit()),
             now_ms,
             min_lag_ms: config.min_compaction_lag_ms,
         };
@@ -105,30 +102,30 @@ impl LogCore {
     /// Keeps compaction from changing segments with records from this offset on, until the next call. A run that reaches further
     /// ends after the group of segments that it is replacing. A log opens without a limit.
     pub fn limit_compaction(&self, offset: i64) {
-        self.compacted.limit.store(offset, Ordering::Release);
+        self.compacted.set_limit(offset);
     }
 
     /// Whether the limit of [`Self::limit_compaction`] lies before the high watermark.
     pub fn is_compaction_limited(&self) -> bool {
-        self.compacted.limit.load(Ordering::Acquire) < self.high_watermark()
+        self.compacted.limit() < self.high_watermark()
     }
 
     /// A number that changes whenever compaction replaces segments. It begins at 0 when the log is opened, and is odd during a
     /// replacement.
     pub fn compaction_version(&self) -> u64 {
-        self.compacted.version.load(Ordering::SeqCst)
+        self.compacted.version()
     }
 
     /// A number that rises whenever compaction removes tombstones or end markers, even below [`Self::deleted_before`]. It begins
     /// at 0 when the log is opened. For the broker's replication.
     #[doc(hidden)]
     pub fn tombstone_removals(&self) -> u64 {
-        self.compacted.tombstone_removals.load(Ordering::SeqCst)
+        self.compacted.tombstone_removals()
     }
 
     /// End of the section that earlier runs have compacted.
     pub fn compacted_before(&self) -> i64 {
-        self.compacted.before.load(Ordering::Acquire)
+        self.compacted.compacted_before()
     }
 
     /// Compacts the log, whatever its dirty ratio is. Call it from a background thread: it reads all
@@ -157,7 +154,7 @@ impl LogCore {
         options: &CompactionOptions,
         meter: &dyn CompactionMeter,
     ) -> Result<CompactionReport> {
-        let Some(_only_one) = self.compacted.compacting.try_lock() else {
+        let Some(_only_one) = self.compacted.try_lock() else {
             return Ok(CompactionReport::default());
         };
         self.context.check_open()?;
@@ -469,20 +466,15 @@ impl LogCore {
     fn publish_in_place(&self, old: &[Input], new: Arc<Segment>, removes_tombstones: bool) {
         // The lock keeps a roll from adding a segment that the new list would omit.
         let _writer = self.writer.lock();
-        self.compacted.version.fetch_add(1, Ordering::SeqCst);
-        self.segments.replace_compacted(old.len(), new);
-        if removes_tombstones {
-            self.compacted
-                .tombstone_removals
-                .fetch_add(1, Ordering::SeqCst);
-        }
-        self.compacted.version.fetch_add(1, Ordering::SeqCst);
+        self.compacted.count_replacement(removes_tombstones, || {
+            self.segments.replace_compacted(old.len(), new)
+        });
     }
 
     /// Whether the log was not truncated since the run began and still has these segments.
     fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
         self.offsets.truncations() == run.truncations
-            && run.range.end <= self.compacted.limit.load(Ordering::Acquire)
+            && run.range.end <= self.compacted.limit()
             && inputs
                 .iter()
                 .all(|input| self.segments.contains(&input.segment))
@@ -511,7 +503,7 @@ impl LogCore {
             ..*checkpoint
         };
         self.write_checkpoint(&mut checkpoint, next)?;
-        self.compacted.before.store(before, Ordering::Release);
+        self.compacted.set_compacted_before(before);
         self.segments
             .tidy_manifest(&self.context, &checkpoint, false);
         Ok(())

@@ -4,11 +4,10 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-use super::LogCore;
+use super::context::LogContext;
 use crate::checkpoint::Checkpoint;
-use crate::error::Result;
 
 /// The state of a log's compaction.
 pub(super) struct Compacted {
@@ -17,15 +16,15 @@ pub(super) struct Compacted {
     holes_before: AtomicI64,
     deleted_before: AtomicI64,
     /// Offset up to which the log was compacted: the end of the cleaned section.
-    pub(super) before: AtomicI64,
+    before: AtomicI64,
     /// Compaction leaves records from this offset on as they are.
-    pub(super) limit: AtomicI64,
+    limit: AtomicI64,
     /// Rises before and after compaction replaces segments.
-    pub(super) version: AtomicU64,
+    version: AtomicU64,
     /// Rises while `version` is odd, if the new segment may lack tombstones or end markers of the old ones.
-    pub(super) tombstone_removals: AtomicU64,
+    tombstone_removals: AtomicU64,
     /// One compaction at a time; closing waits for it.
-    pub(super) compacting: Mutex<()>,
+    compacting: Mutex<()>,
 }
 
 impl Compacted {
@@ -39,6 +38,64 @@ impl Compacted {
             tombstone_removals: AtomicU64::new(0),
             compacting: Mutex::new(()),
         }
+    }
+
+    pub(super) fn holes_before(&self) -> i64 {
+        self.holes_before.load(Ordering::Acquire)
+    }
+
+    pub(super) fn deleted_before(&self) -> i64 {
+        self.deleted_before.load(Ordering::Acquire)
+    }
+
+    pub(super) fn compacted_before(&self) -> i64 {
+        self.before.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_compacted_before(&self, offset: i64) {
+        self.before.store(offset, Ordering::Release);
+    }
+
+    pub(super) fn limit(&self) -> i64 {
+        self.limit.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_limit(&self, offset: i64) {
+        self.limit.store(offset, Ordering::Release);
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn tombstone_removals(&self) -> u64 {
+        self.tombstone_removals.load(Ordering::SeqCst)
+    }
+
+    /// Whether compaction may have removed `offset`. If it is missing otherwise, the log is damaged.
+    pub(super) fn may_have_holes(&self, context: &LogContext, offset: i64) -> bool {
+        context.config().cleanup.compact || offset < self.holes_before()
+    }
+
+    /// Takes the `compacting` lock, after a running compaction has ended.
+    pub(super) fn lock(&self) -> MutexGuard<'_, ()> {
+        self.compacting.lock()
+    }
+
+    /// Takes the `compacting` lock, unless it is held.
+    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, ()>> {
+        self.compacting.try_lock()
+    }
+
+    /// Runs `replace`, which replaces segments, while the version is odd. The caller holds the `writer` lock.
+    pub(super) fn count_replacement(&self, removes_tombstones: bool, replace: impl FnOnce()) {
+        let before = self.version.fetch_add(1, Ordering::SeqCst);
+        debug_assert!(before.is_multiple_of(2), "two replacements overlap");
+        replace();
+        if removes_tombstones {
+            self.tombstone_removals.fetch_add(1, Ordering::SeqCst);
+        }
+        self.version.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Takes over the offsets of missing records from a checkpoint that was written.
@@ -56,76 +113,5 @@ impl Compacted {
         for offset in [&self.holes_before, &self.before, &self.deleted_before] {
             offset.fetch_min(first_cut, Ordering::AcqRel);
         }
-    }
-}
-
-impl LogCore {
-    /// Whether compaction may have removed `offset`. If it is missing otherwise, the log is damaged.
-    pub(super) fn may_have_holes(&self, offset: i64) -> bool {
-        self.context.config().cleanup.compact
-            || offset < self.compacted.holes_before.load(Ordering::Acquire)
-    }
-
-    /// Offsets before this may be missing because compaction removed them, even if `cleanup.policy` is no
-    /// longer `compact`. While it is `compact`, any offset may be missing.
-    pub fn holes_before(&self) -> i64 {
-        self.compacted.holes_before.load(Ordering::Acquire)
-    }
-
-    /// Lets a follower append batches with gaps before `offset`, where compaction removed records from its
-    /// leader's log. Without this a gap is refused as damage, even if this log is compacted itself. A truncation
-    /// or a restart lowers the value to the log end offset, so compare [`Self::holes_before`] with the leader's
-    /// before each append.
-    ///
-    /// # Errors
-    /// An I/O error; nothing has changed then.
-    pub fn allow_holes_before(&self, offset: i64) -> Result<()> {
-        self.copy_compacted(offset, 0)
-    }
-
-    /// As [`Self::allow_holes_before`], and takes over which tombstones and end markers its leader has removed.
-    ///
-    /// # Errors
-    /// An I/O error; nothing has changed then.
-    pub fn copy_compacted(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
-        if holes_before > self.holes_before() || deleted_before > self.deleted_before() {
-            self.note_holes(holes_before, deleted_before)?;
-            self.tell_segments_of_holes();
-        }
-        Ok(())
-    }
-
-    /// Compaction removed tombstones or end markers before this offset. A replica that has records and ends before this offset
-    /// must be reset: otherwise it would keep deleted keys, and transactions that never end.
-    pub fn deleted_before(&self) -> i64 {
-        self.compacted.deleted_before.load(Ordering::Acquire)
-    }
-
-    pub(super) fn tell_segments_of_holes(&self) {
-        // The lock keeps a roll from adding a segment that this loop misses.
-        let _writer = self.writer.lock();
-        let segments = self.segments.load();
-        for segment in segments.iter() {
-            segment.allow_holes(self.may_have_holes(segment.base_offset()));
-        }
-    }
-
-    /// Notes durably that offsets before `holes_before` may be missing, and tombstones and markers before `deleted_before`.
-    pub(super) fn note_holes(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
-        self.context.check_open()?;
-        if holes_before > checkpoint.holes_before {
-            // Otherwise recovery would take the lost end of a sealed segment for a gap of compaction.
-            self.flush()?;
-        }
-        let next = Checkpoint {
-            holes_before: holes_before.max(checkpoint.holes_before),
-            deleted_before: deleted_before.max(checkpoint.deleted_before),
-            clean: false,
-            ..*checkpoint
-        };
-        self.write_checkpoint(&mut checkpoint, next)?;
-        self.compacted.publish_holes(&next);
-        Ok(())
     }
 }

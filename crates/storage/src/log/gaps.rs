@@ -41,7 +41,7 @@ impl LogCore {
     fn empty_range(&self, offset: i64, end: i64) -> Result<Range<i64>> {
         let mut empty = offset..offset;
         while empty.end < end {
-            self.check_range(empty.end)?;
+            self.offloaded.check_range(&self.offsets, empty.end)?;
             let frame = self.retry_if_replaced(|segments| {
                 Ok(self.frame_at(segments, empty.end)?.map(|(_, frame)| frame))
             })?;

@@ -50,11 +50,13 @@ mod context;
 mod embedded;
 mod gaps;
 mod history;
+mod holes;
 pub mod integrity;
 mod journaled;
 mod lifecycle;
 mod notifier;
 mod offload;
+mod offloaded_range;
 mod offsets;
 mod open;
 mod outgoing;
@@ -66,7 +68,6 @@ mod role;
 mod segments;
 mod snapshots;
 mod spans;
-mod starts;
 mod sync;
 mod timeline;
 mod transactions;
@@ -91,7 +92,8 @@ pub use conditional::Conditional;
 pub use embedded::NewRecord;
 pub use history::{History, NoteFirstFlush};
 pub use notifier::{Listener, LogEvent};
-pub use offload::{LocalRetention, OffloadedPrefix, OffloadedSegment, Overdue};
+pub use offload::{LocalRetention, OffloadedPrefix, Overdue};
+pub use offloaded_range::OffloadedSegment;
 pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
 pub use report::{Cut, RecoveryReport, Truncation};
 pub use role::Role;
@@ -114,11 +116,11 @@ use compacted::Compacted;
 use context::LogContext;
 use history::FirstFlush;
 use journaled::JournalLink;
+use offloaded_range::OffloadedRange;
 use offsets::PublishedOffsets;
 use role::Leadership;
 use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
-use starts::Starts;
 use sync::Durability;
 
 /// State of the writer, guarded by the `writer` lock.
@@ -187,7 +189,7 @@ pub struct LogCore {
 
     this: Weak<LogCore>,
     journal: Option<JournalLink>,
-    starts: Starts,
+    offloaded: OffloadedRange,
     /// Bytes appended since the log was opened.
     appended_bytes: AtomicU64,
 
@@ -238,7 +240,7 @@ impl LogCore {
 
     /// First offset of the log. It can be read, unless it is before [`Self::local_start_offset`].
     pub fn log_start_offset(&self) -> i64 {
-        self.starts.log()
+        self.offloaded.log_start()
     }
 
     /// Offset that the next record gets.
@@ -330,7 +332,7 @@ impl LogCore {
             }
             self.context.set_config(config);
         }
-        self.tell_segments_of_holes();
+        self.allow_holes_in_segments();
         // Waiters under the old policy must check the new one, which may require a flush or none.
         self.context.notifier().wake_all();
         self.request_flush();

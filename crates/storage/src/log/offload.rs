@@ -1,30 +1,22 @@
 //! Offloading: the oldest records leave the disk, and still belong to the log. The owner keeps them elsewhere, and decides when.
 //!
-//! The *local start* is the first offset on the disk. The log keeps the leader epochs of the records before it, their largest
-//! timestamp, and a producer snapshot at the local start.
+//! The log keeps the leader epochs of the [offloaded range](super::offloaded_range), its largest timestamp, and a producer snapshot
+//! at the local start.
 //!
-//! Invariants:
-//! - While records are offloaded, the local start is the base offset of the first segment.
-//! - The first offloading passes all tombstones that compaction has removed. The owner's copy may still have their values, and
-//!   then has those tombstones, too.
+//! Invariant: while records are offloaded, the local start is the base offset of the first segment.
 
-use std::path::Path;
-
+use super::offloaded_range::max_ms_in;
 use super::position::LogPosition;
-use super::starts::max_ms_in;
 use super::{LogCore, RetentionReport, snapshots};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
-use crate::disk::{DirEntry, Disk, OpenMode, replace_file_named};
-use crate::error::{IoContext, Result, StorageError};
+use crate::disk::replace_file_named;
+use crate::error::{Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
 use crate::producer_state::{self, Snapshot};
 use crate::replay::Replay;
 use crate::retention::local_age_from_ms;
 use crate::segment::{Segment, SegmentList};
-
-/// An empty file that exists while records are offloaded. A log without its checkpoint would otherwise take them for deleted.
-const MARK: &str = "offloaded";
 
 /// The limits for the records on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,19 +39,6 @@ pub struct Overdue {
     pub next_ms: Option<i64>,
 }
 
-/// Consecutive records that the owner keeps elsewhere. Retention deletes them together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OffloadedSegment {
-    /// The first offset.
-    pub base_offset: i64,
-    /// The offset after the last record.
-    pub end_offset: i64,
-    /// Their size.
-    pub size_bytes: u64,
-    /// Their largest timestamp, in Unix ms.
-    pub max_timestamp_ms: i64,
-}
-
 /// All that a log knows of its offloaded records. With it, another replica begins at the same local start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffloadedPrefix {
@@ -75,47 +54,20 @@ pub struct OffloadedPrefix {
     pub producers: Vec<u8>,
 }
 
-/// The offloaded records of a log that has lost its checkpoint. They begin at offset 0, and never expire together: the owner knows
-/// which of them it still has.
-pub(super) fn without_checkpoint(
-    disk: &dyn Disk,
-    dir: &Path,
-    local_start: i64,
-) -> Result<Option<Offloaded>> {
-    let path = dir.join(MARK);
-    match disk.open(&path, OpenMode::Read) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.context("open", &path)?,
-    };
-    Ok((local_start > 0).then_some(Offloaded {
-        start: 0,
-        max_timestamp_ms: i64::MAX,
-    }))
-}
-
-/// Writes the mark again if it is not among the files.
-pub(super) fn restore_mark(disk: &dyn Disk, dir: &Path, files: &[DirEntry]) {
-    if !files.iter().any(|file| file.name == MARK) {
-        // The checkpoint is sound, so the log does not need the mark now. The next recovery repeats a failed write.
-        let _ = replace_file_named(disk, &dir.join(MARK), &[]);
-    }
-}
-
 impl LogCore {
     /// First offset on the disk. It is the log start, unless records are offloaded.
     pub fn local_start_offset(&self) -> i64 {
-        self.starts.local()
+        self.offloaded.local_start()
     }
 
     /// Whether records lie between the log start and the local start.
     pub fn has_offloaded(&self) -> bool {
-        // In this order, because the log start rises first.
-        self.local_start_offset() > self.log_start_offset()
+        self.offloaded.has_records()
     }
 
     /// A timestamp that no offloaded record exceeds, in Unix ms. `None` if there are no such records.
     pub fn offloaded_max_timestamp(&self) -> Option<i64> {
-        self.has_offloaded().then(|| self.starts.offloaded_max_ms())
+        self.offloaded.max_timestamp_ms()
     }
 
     /// The base offset of the active segment.
@@ -151,7 +103,7 @@ impl LogCore {
         let expired = self.expired(&[], &segments, &checkpoint, &config, now_ms, age_from_ms)?;
         let last = expired.count.checked_sub(1);
         let end = last.map(|last| self.end_of(&segments, last).min(checked_end));
-        let end = end.filter(|end| self.may_start_at(*end));
+        let end = end.filter(|end| self.offloaded.may_end_at(*end, self.deleted_before()));
         let overdue = segments.iter().take(end.map_or(0, |_| expired.count));
         Ok(Overdue {
             end: end.unwrap_or(0),
@@ -164,19 +116,16 @@ impl LogCore {
     pub fn offloadable_end(&self, offset: i64) -> i64 {
         let offset = offset.min(self.high_watermark());
         let segments = self.segments.load();
-        let end = match offset == self.log_end_offset() {
-            true => offset,
-            false => segments[segments.containing(offset)].base_offset(),
+        let end = if offset == self.log_end_offset() {
+            offset
+        } else {
+            segments[segments.containing(offset)].base_offset()
         };
-        match self.may_start_at(end) {
-            true => end.max(self.local_start_offset()),
-            false => self.local_start_offset(),
+        if self.offloaded.may_end_at(end, self.deleted_before()) {
+            end.max(self.local_start_offset())
+        } else {
+            self.local_start_offset()
         }
-    }
-
-    /// Whether an offset may become the local start; see the invariants.
-    fn may_start_at(&self, offset: i64) -> bool {
-        offset >= self.deleted_before() || self.has_offloaded()
     }
 
     /// Removes the segments that end at or before an offset from the disk, and keeps the log start. That includes the active
@@ -203,7 +152,9 @@ impl LogCore {
         let local_start = segments[kept].base_offset();
         if self.offsets.truncations() != truncations
             || local_start <= self.local_start_offset()
-            || !self.may_start_at(local_start)
+            || !self
+                .offloaded
+                .may_end_at(local_start, self.deleted_before())
         {
             return Ok(RetentionReport::default());
         }
@@ -281,46 +232,6 @@ impl LogCore {
         Ok(())
     }
 
-    /// The segments that retention counts between the log start and the local start. Each has at least one byte, so that the limit
-    /// of the size passes it.
-    pub(super) fn counted_as_offloaded(&self, known: &[OffloadedSegment]) -> Vec<OffloadedSegment> {
-        let Some(max_ms) = self.offloaded_max_timestamp() else {
-            return Vec::new();
-        };
-        let (start, local_start) = (self.log_start_offset(), self.local_start_offset());
-        let within = known.iter().filter_map(|segment| {
-            let base_offset = segment.base_offset.max(start);
-            let end_offset = segment.end_offset.min(local_start);
-            (base_offset < end_offset).then(|| OffloadedSegment {
-                base_offset,
-                end_offset,
-                size_bytes: segment.bytes_of(base_offset, end_offset).max(1),
-                max_timestamp_ms: segment.max_timestamp_ms.min(max_ms),
-            })
-        });
-        let mut counted: Vec<_> = within.collect();
-        let end = counted.last().map_or(start, |last| last.end_offset);
-        counted.extend((end < local_start).then_some(OffloadedSegment {
-            base_offset: end,
-            end_offset: local_start,
-            size_bytes: 1,
-            max_timestamp_ms: max_ms,
-        }));
-        counted
-    }
-
-    pub(super) fn write_offloaded_mark(&self) -> Result<()> {
-        replace_file_named(self.context.disk(), &self.context.dir().join(MARK), &[])
-    }
-
-    pub(super) fn remove_offloaded_mark(&self) {
-        // A mark that stays has an effect only after the loss of the checkpoint, and loses nothing.
-        let _ = self
-            .context
-            .disk()
-            .remove_file(&self.context.dir().join(MARK));
-    }
-
     /// The producers at the base offset of a segment.
     fn snapshot_at_base(
         &self,
@@ -344,17 +255,6 @@ impl LogCore {
             )?,
             ..Snapshot::default()
         })
-    }
-}
-
-impl OffloadedSegment {
-    /// The estimated size of the records from one of its offsets to another.
-    pub fn bytes_of(&self, from: i64, to: i64) -> u64 {
-        let (from, to) = (from.max(self.base_offset), to.min(self.end_offset));
-        let all = self.end_offset.abs_diff(self.base_offset).max(1);
-        let part = u128::from(to.max(from).abs_diff(from));
-        // The quotient is at most the size.
-        (u128::from(self.size_bytes) * part / u128::from(all)) as u64
     }
 }
 

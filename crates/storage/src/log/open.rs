@@ -13,15 +13,15 @@ use super::context::LogContext;
 use super::history::FirstFlush;
 use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
+use super::offloaded_range::{self, OffloadedRange};
 use super::offsets::PublishedOffsets;
 use super::position::{LogPosition, position_of};
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::role::Leadership;
 use super::segments::Segments;
 use super::snapshots::{self, Snapshots, locate_open_transactions, snapshot_of};
-use super::starts::Starts;
 use super::sync::Durability;
-use super::{History, Log, LogCore, Role, WriterState, offload, truncate};
+use super::{History, Log, LogCore, Role, WriterState, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
@@ -129,7 +129,7 @@ impl Log {
             leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
             writer: Mutex::new(recovered.writer),
             offsets: PublishedOffsets::new(recovered.end, recovered.first_open),
-            starts: Starts::new(&recovered.checkpoint),
+            offloaded: OffloadedRange::new(&recovered.checkpoint),
             compacted: Compacted::new(&recovered.checkpoint),
             appended_bytes: AtomicU64::new(0),
             appended_before: AtomicU64::new(u64::MAX),
@@ -285,7 +285,7 @@ impl Recovery<'_> {
         }
         let recovered = self.recover(&plan, found, replica.max_epoch)?;
         if recovered.checkpoint.offloaded.is_some() {
-            offload::restore_mark(&**self.disk, self.dir, &files);
+            offloaded_range::restore_mark(&**self.disk, self.dir, &files);
         }
         log_report(self.dir, &recovered.report);
         Ok(recovered)
@@ -750,7 +750,7 @@ impl Recovery<'_> {
                 .min(end.offset),
             offloaded: match stored {
                 Some(stored) => stored.offloaded,
-                None => offload::without_checkpoint(&**self.disk, self.dir, log_start)?,
+                None => offloaded_range::without_checkpoint(&**self.disk, self.dir, log_start)?,
             },
         };
         checkpoint::write(&**self.disk, self.dir, &checkpoint)?;

@@ -16,7 +16,7 @@ use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::planted::{Fault, is_planted};
-use crate::record::{Batch, BatchBuilder, BatchHeader, Record, RecordError, v1};
+use crate::record::{Batch, BatchBuilder, BatchHeader, Record, v1};
 use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
 use crate::walk::{Frame, Step};
 
@@ -161,7 +161,7 @@ impl LogCore {
         max_bytes: usize,
         limit: ReadLimit,
     ) -> Result<LogSlice> {
-        if from == self.check_range(from)? {
+        if from == self.offloaded.check_range(&self.offsets, from)? {
             return Ok(LogSlice::empty(from));
         }
         let active = segments.last();
@@ -283,7 +283,9 @@ impl LogCore {
                     // `retry_if_replaced` notices, there were records.
                     let position = segment.end_of_frames(from)?;
                     // Or compaction removed the last records that a truncation left. It leaves no zeros.
-                    if position == segment.size() && self.may_have_holes(end - 1) {
+                    if position == segment.size()
+                        && self.compacted.may_have_holes(&self.context, end - 1)
+                    {
                         return Ok(None);
                     }
                     let reason =
@@ -317,7 +319,7 @@ impl LogCore {
             None => segment.end_of_frames(from)?,
         };
         let reason = match frame {
-            _ if !self.may_have_holes(found - 1) => {
+            _ if !self.compacted.may_have_holes(&self.context, found - 1) => {
                 format!("offset {from} is missing, {found} follows")
             }
             // The checksum does not cover base offsets. A reader that used this one would continue far beyond the end
@@ -332,38 +334,13 @@ impl LogCore {
         Err(segment.damaged(position, reason))
     }
 
-    /// Refuses an offset that is not on the disk. Returns the log end offset.
-    pub(super) fn check_range(&self, from: i64) -> Result<i64> {
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
-        if from < start || from > end {
-            return Err(StorageError::OffsetOutOfRange {
-                requested: from,
-                start,
-                end,
-            });
-        }
-        let local_start = self.local_start_offset();
-        if from < local_start {
-            // The log start rises first, so the offset may have been deleted since the check above.
-            if from < self.log_start_offset() {
-                return self.check_range(from);
-            }
-            return Err(RecordError::Offloaded {
-                requested: from,
-                local_start,
-            }
-            .into());
-        }
-        Ok(end)
-    }
-
     /// The records from offset `from` up to the current high watermark. The checksum of each batch is
     /// verified.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`]; the iterator's items carry I/O errors and damage.
     pub fn read(&self, from: i64) -> Result<Records<'_>> {
-        self.check_range(from)?;
+        self.offloaded.check_range(&self.offsets, from)?;
         Ok(Records {
             log: self,
             next: from,
@@ -405,7 +382,7 @@ impl LogCore {
     pub fn next_record(&self, mut from: i64) -> Result<Option<TimestampOffset>> {
         let end = self.high_watermark();
         while from < end {
-            self.check_range(from)?;
+            self.offloaded.check_range(&self.offsets, from)?;
             let found = self.retry_if_replaced(|segments| {
                 let Some((segment, mut frame)) = self.frame_at(segments, from)? else {
                     return Ok(None);
@@ -664,7 +641,7 @@ impl Records<'_> {
     fn refill(&mut self) -> Result<bool> {
         let (log, wanted, end) = (self.log, self.next, self.end);
         let found = log.retry_if_replaced(|segments| {
-            log.check_range(wanted)?;
+            log.offloaded.check_range(&log.offsets, wanted)?;
             let Some((segment, frame)) = log.frame_at(segments, wanted)? else {
                 return Ok(None);
             };

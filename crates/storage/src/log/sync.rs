@@ -11,6 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::acknowledge::FlushGroup;
 use super::notifier::Operation;
+use super::offloaded_range::update_mark_around;
 use super::offsets::FlushPoint;
 use super::position::LogPosition;
 use super::segments::SyncTarget;
@@ -344,15 +345,10 @@ impl LogCore {
     ) -> Result<()> {
         let is_last = next.clean || next.truncating;
         let stream = if is_last { None } else { self.stored_stream() };
-        let was_offloaded = current.offloaded.is_some();
-        if next.offloaded.is_some() && !was_offloaded {
-            self.write_offloaded_mark()?;
-        }
-        self.store_checkpoint(current, next, stream)?;
-        if next.offloaded.is_none() && was_offloaded {
-            self.remove_offloaded_mark();
-        }
-        Ok(())
+        let (was_offloaded, is_offloaded) = (current.offloaded.is_some(), next.offloaded.is_some());
+        update_mark_around(&self.context, was_offloaded, is_offloaded, || {
+            self.store_checkpoint(current, next, stream)
+        })
     }
 }
 

@@ -107,7 +107,7 @@ impl LogCore {
         if !config.cleanup.delete {
             return Ok(RetentionReport::default());
         }
-        let offloaded = self.counted_as_offloaded(offloaded);
+        let offloaded = self.offloaded.retention_segments(offloaded);
         let Expired { count, next_ms } = self.expired(
             &offloaded,
             &segments,
@@ -239,7 +239,7 @@ impl LogCore {
             ..*checkpoint
         };
         self.write_checkpoint(checkpoint, next)?;
-        self.starts.publish(&next);
+        self.offloaded.publish(&next);
         // A transaction that began below the log start holds readers back no longer than here.
         self.context
             .notifier()

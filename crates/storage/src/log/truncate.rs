@@ -248,7 +248,7 @@ impl LogCore {
     /// Lets readers see the shorter log, and moves the writer to its end.
     fn publish_target(&self, writer: &mut WriterState, target: TruncationTarget) {
         let TruncationTarget { end, segment, .. } = target;
-        self.starts.truncate(end.offset);
+        self.offloaded.truncate(end.offset);
         self.compacted.truncate(end.offset);
         let first_open = target.producers.first_open().map(position_of);
         self.hide_epochs(writer);
@@ -330,7 +330,7 @@ impl LogCore {
         let first_open = state.producers.first_open().map(position_of);
         self.hide_epochs(writer);
         self.offsets.lock().truncate(end, 0, first_open);
-        self.starts.publish(decided);
+        self.offloaded.publish(decided);
         self.segments.reset(segment.clone());
         writer.epochs = state.epochs;
         let pace = IndexPace::new(interval);

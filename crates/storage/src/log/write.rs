@@ -146,7 +146,7 @@ impl LogCore {
             format,
             interval,
         )?);
-        new.allow_holes(self.may_have_holes(base_offset));
+        new.allow_holes(self.compacted.may_have_holes(&self.context, base_offset));
         if keeps_old {
             old.index_frame(None, writer.pace.youngest());
             if let Err(error) = old.seal() {

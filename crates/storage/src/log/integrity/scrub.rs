@@ -136,7 +136,9 @@ impl Scrub {
             .disk()
             .open(path, OpenMode::Read)
             .context("open", path)?;
-        let is_contiguous = !log.may_have_holes(segment.base_offset());
+        let is_contiguous = !log
+            .compacted
+            .may_have_holes(&log.context, segment.base_offset());
         let walker =
             segment.walker_over(file, Depth::Checksum, self.position..size, self.next_offset);
         let mut walker = walker
@@ -153,7 +155,9 @@ impl Scrub {
             both.is_some_and(|(known, batch)| ![known, -1].contains(&batch.partition_leader_epoch))
         };
         // Holes may end within the segment. A read fails at each gap after them.
-        let is_invalid_gap = |gap: Range<i64>| !gap.is_empty() && !log.may_have_holes(gap.end - 1);
+        let is_invalid_gap = |gap: Range<i64>| {
+            !gap.is_empty() && !log.compacted.may_have_holes(&log.context, gap.end - 1)
+        };
         let (limit, mut batch_bytes) = (self.position + self.step_bytes, 0);
         // A batch that crosses the limit needs another read. The size of the previous batch predicts that.
         while self.position + batch_bytes <= limit {
