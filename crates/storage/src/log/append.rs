@@ -1,43 +1,14 @@
 //! Appending: one short critical section that assigns offsets, writes once, and publishes.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
-use parking_lot::MutexGuard;
 
-use super::notifier::Operation;
-use super::outgoing::{Outgoing, follower_offset, split_batches};
-use super::position::{LogPosition, position_of};
-use super::{LogCore, LogEvent, WriterState};
+use super::outgoing::{AppendMode, Outgoing, split_batches};
+use super::writer::WriterState;
+use super::{LogCore, LogEvent};
 use crate::config::{FlushPolicy, LogConfig};
 use crate::error::{Result, StorageError};
-use crate::index::AbortedTransaction;
-use crate::producer_state::{Completed, Verdict};
+use crate::producer_state::Verdict;
 use crate::record::RecordError;
-
-/// Whether this log assigns offsets or keeps those of its leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AppendMode {
-    /// This replica leads: it assigns the next offsets and checks producers' sequence numbers.
-    Leader {
-        /// The current leader epoch.
-        leader_epoch: i32,
-        /// When set (Unix ms), records get this timestamp (`LogAppendTime`).
-        log_append_time: Option<i64>,
-    },
-    /// The leader that the batches come from: offsets and epochs are kept. Offsets must follow each
-    /// other, or ascend where compaction took some; see [`LogCore::allow_holes_before`].
-    Follower {
-        /// Epoch of the leader that sent them.
-        leader_epoch: i32,
-    },
-    /// This replica leads, and copies another cluster: see [`LogCore::set_mirrored`]. Offsets are kept as by a follower, and the
-    /// batches get the leader epoch. Sequence numbers are recorded, and not checked.
-    Mirror {
-        /// The current leader epoch.
-        leader_epoch: i32,
-    },
-}
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,38 +66,17 @@ impl LogCore {
         self.context.check_open()?;
         // Read under the lock: no append may be buffered after a change of the policy has drained the buffer.
         let config = self.context.config();
-        for frame in &frames {
-            if frame.len() > config.segment_bytes {
-                return Err(StorageError::TooLarge {
-                    bytes: frame.len(),
-                    limit: config.segment_bytes,
-                });
-            }
-        }
-        writer.role.check(mode, writer.is_mirrored)?;
+        writer.check_append(&config, &frames, mode)?;
         if matches!(mode, AppendMode::Leader { .. })
             && let Some(duplicate) = self.check_producers(&writer, &frames)?
         {
             return Ok(duplicate);
         }
         allowed(&writer)?;
-        let mut next = writer.next_offset;
-        for frame in &mut frames {
-            let base = match mode {
-                AppendMode::Leader { .. } => next,
-                AppendMode::Follower { .. } | AppendMode::Mirror { .. } => {
-                    follower_offset(frame, next, frame.base_offset <= self.holes_before())?
-                }
-            };
-            frame.assign(base, mode);
-            next = frame.last_offset + 1;
-        }
-        let now_ms = self.context.now_ms();
-        self.write_frames(&mut writer, &config, &frames, now_ms)
-            .inspect_err(|error| self.context.report_failure(Operation::Write, error))?;
-        self.publish(&mut writer, &config, &frames, now_ms);
+        writer.append(self.write_parts(), &config, &mut frames, mode)?;
         let appended = self.summary(&frames, mode);
-        self.after_append(writer, &config, appended.last_offset);
+        drop(writer);
+        self.after_append(&config, appended.last_offset);
         Ok(appended)
     }
 
@@ -138,7 +88,7 @@ impl LogCore {
         frames: &[Outgoing],
     ) -> Result<Option<Appended>> {
         for header in frames.iter().filter_map(|frame| frame.header.as_ref()) {
-            match writer.producers.check(header)? {
+            match writer.producers().check(header)? {
                 Verdict::Append => {}
                 Verdict::Duplicate {
                     base_offset,
@@ -168,83 +118,6 @@ impl LogCore {
         Ok(None)
     }
 
-    /// Updates producers, epochs and the log end offset after all frames were written. From here on readers
-    /// can see them.
-    fn publish(
-        &self,
-        writer: &mut WriterState,
-        config: &LogConfig,
-        frames: &[Outgoing],
-        now_ms: i64,
-    ) {
-        let mut completed = None;
-        for frame in frames {
-            if let Some(header) = &frame.header {
-                if writer
-                    .epochs
-                    .note(header.partition_leader_epoch, frame.base_offset)
-                {
-                    writer.epochs_changed = true;
-                    self.publish_leadership(writer);
-                }
-                if let Some(marker) = frame.marker {
-                    if let Some(ended) = writer.producers.record_marker(header, marker) {
-                        self.note_aborted(frame, ended.aborted());
-                        completed.get_or_insert_with(Vec::new).push(ended);
-                    }
-                } else {
-                    writer.producers.record(header, frame.place.get(), now_ms);
-                }
-            }
-            writer.next_offset = frame.last_offset + 1;
-        }
-        let bytes = frames.iter().map(Outgoing::len).sum();
-        self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if config.cleanup.compact {
-            let compacted = &self.context.env().shared.appended_to_compacted;
-            compacted.fetch_add(bytes, Ordering::Relaxed);
-        }
-        let most = config.max_producers as usize;
-        if most > 0 && writer.producers.evict(most) > 0 {
-            tracing::debug!(dir = %self.context.dir().display(), most, "evicted the producers that were idle longest");
-        }
-        let is_buffered = config.flush == FlushPolicy::Always;
-        self.move_end_past(writer, &completed.unwrap_or_default(), frames, is_buffered);
-    }
-
-    /// Adds an aborted transaction to the index of the segment that its marker was written to.
-    fn note_aborted(&self, frame: &Outgoing, aborted: Option<AbortedTransaction>) {
-        if let Some(transaction) = aborted {
-            let segments = self.segments.load();
-            let at = segments.containing(frame.place.get().segment);
-            segments[at].note_aborted(&transaction);
-        }
-    }
-
-    /// Moves the log end offset to where the writer is.
-    pub(super) fn move_end(&self, writer: &mut WriterState) {
-        self.move_end_past(writer, &[], &[], false);
-    }
-
-    fn move_end_past(
-        &self,
-        writer: &mut WriterState,
-        completed: &[Completed],
-        frames: &[Outgoing],
-        is_buffered: bool,
-    ) {
-        let first_open = writer.producers.first_open().map(position_of);
-        let end = LogPosition {
-            offset: writer.next_offset,
-            segment: writer.active.base_offset(),
-            position: writer.active.size(),
-        };
-        writer.is_journaled =
-            self.offsets
-                .lock()
-                .advance_end(end, frames, completed, first_open, is_buffered);
-    }
-
     fn summary(&self, frames: &[Outgoing], mode: AppendMode) -> Appended {
         let log_append_time_ms = match mode {
             AppendMode::Leader {
@@ -267,14 +140,8 @@ impl LogCore {
         }
     }
 
-    /// Requests the flush that the policy wants, and reports the new high watermark.
-    fn after_append(
-        &self,
-        writer: MutexGuard<'_, WriterState>,
-        config: &LogConfig,
-        last_offset: i64,
-    ) {
-        drop(writer);
+    /// Requests the flush that the policy requires, and reports the new end. The caller has released the `writer` lock.
+    fn after_append(&self, config: &LogConfig, last_offset: i64) {
         match config.flush {
             FlushPolicy::Always => {}
             FlushPolicy::Messages(n) => {

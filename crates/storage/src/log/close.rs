@@ -3,8 +3,7 @@
 //! Invariant: the directory is unlocked only after the last write.
 
 use super::LogCore;
-use super::segments::drain;
-use crate::error::{IoContext, Result};
+use crate::error::Result;
 
 impl LogCore {
     /// Why the log is offline, if it is.
@@ -25,7 +24,7 @@ impl LogCore {
         let _checkpoint = self.checkpoint.lock();
         let _flushing = self.durability.flushing.lock();
         let writer = self.writer.lock();
-        writer.active.stop_drains();
+        writer.active().stop_drains();
         // Another log may have these names soon. A reader that still has this one must not open its files.
         for segment in self.segments.load().iter() {
             segment.abandon();
@@ -53,7 +52,7 @@ impl LogCore {
             None => self.close_in_order(),
         };
         // After an error the journal has the acknowledged records, and another log may open the folder.
-        self.writer.lock().active.stop_drains();
+        self.writer.lock().active().stop_drains();
         self.leave_journal();
         self.context.notifier().wake_all();
         self.context.lifecycle().unlock_dir();
@@ -65,19 +64,8 @@ impl LogCore {
             // Nothing was ever written or flushed. The next open creates such a log again if it is missing.
             return Ok(());
         }
-        {
-            // Taking the lock waits for a running append; later ones see `closed`.
-            let mut writer = self.writer.lock();
-            let active = writer.active.clone();
-            if writer.written_ahead > active.size() {
-                drain(&self.context, &active)?;
-                let file = active.file()?;
-                file.set_len(active.size()).context("trim", active.path())?;
-                writer.written_ahead = 0;
-                // A clean checkpoint promises this length, so it must be synced before.
-                writer.unsynced.push(active);
-            }
-        }
+        // Taking the lock waits for a running append; later ones see that the log is closed.
+        self.writer.lock().trim_zeros(&self.context)?;
         self.checkpoint_as(true)
     }
 }

@@ -252,7 +252,7 @@ impl LogCore {
         let filled = self.fill_map(run, &inputs, pass, report);
         let (map, mapped_end) = filled.map_err(|error| self.blame(run, &inputs, error))?;
         let producers = self.last_of_producers();
-        let epoch_starts = self.writer.lock().epochs.later_starts();
+        let epoch_starts = self.writer.lock().epochs().later_starts();
         let rules = Rules {
             map: &map,
             mapped: run.range.first_dirty..mapped_end,
@@ -539,6 +539,6 @@ impl LogCore {
     /// The last batch of each producer. Compaction keeps it, even without records, so that sequence numbers
     /// survive when producer state is rebuilt from the log.
     fn last_of_producers(&self) -> HashMap<i64, LastOfProducer> {
-        self.writer.lock().producers.last_of_each()
+        self.writer.lock().producers().last_of_each()
     }
 }

@@ -34,7 +34,7 @@ impl LogCore {
         let truncations = self.offsets.truncations();
         let early = is_planted(Fault::ConditionOutsideLock).then(|| self.high_watermark());
         let appended = self.append_frames(split_batches(bytes)?, mode, |writer| {
-            match early.unwrap_or(writer.next_offset) {
+            match early.unwrap_or(writer.next_offset()) {
                 log_end if log_end == expected => Ok(()),
                 log_end => Err(RecordError::UnexpectedOffset { expected, log_end }.into()),
             }

@@ -13,10 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::LogCore;
 use super::offsets::{Enrolled, EntryRequest, TakenEntry};
-use super::{LogCore, WriterState};
 use crate::checkpoint::{self, Checkpoint};
-use crate::config::FlushPolicy;
 use crate::error::Result;
 use crate::flush::Work;
 use crate::journal::{FrameBuilder, JournalCore, JournalFault, Mode, Stream, is_planted};
@@ -45,14 +44,6 @@ impl JournalLink {
 }
 
 impl LogCore {
-    /// Whether small flushes go to a journal, or may soon. Zeros ahead of the appends would then be written in vain. Before a log's
-    /// first flush that is not known: a wide request reaches many logs before their flushes ask for the journal.
-    pub(super) fn expects_journal(&self, policy: FlushPolicy, writer: &WriterState) -> bool {
-        let is_first = writer.last_flush_bytes == 0;
-        let is_expected = |link: &JournalLink| is_first || link.journal.mode() != Mode::Off;
-        policy == FlushPolicy::Always && self.journal.as_ref().is_some_and(is_expected)
-    }
-
     /// Counts a small direct flush, and has the log enroll if the journal is in use.
     pub(super) fn after_small_flush(&self, is_enrolled: bool) {
         let Some(link) = &self.journal else { return };

@@ -73,8 +73,7 @@ mod timeline;
 mod transactions;
 mod trim;
 mod truncate;
-mod write;
-mod zeros;
+mod writer;
 
 use std::fmt;
 use std::ops::Deref;
@@ -82,11 +81,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 pub use acknowledge::Acknowledged;
-pub use append::{AppendMode, Appended};
+pub use append::Appended;
 pub use commit::CommittedAppend;
 pub use conditional::Conditional;
 pub use embedded::NewRecord;
@@ -94,13 +92,14 @@ pub use history::{History, NoteFirstFlush};
 pub use notifier::{Listener, LogEvent};
 pub use offload::{LocalRetention, OffloadedPrefix, Overdue};
 pub use offloaded_range::OffloadedSegment;
+pub use outgoing::AppendMode;
 pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
 pub use report::{Cut, RecoveryReport, Truncation};
-pub use role::Role;
 pub use spans::BatchSpan;
 pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
 pub use trim::RetentionReport;
+pub use writer::Role;
 
 pub(crate) use offsets::TakenEntry;
 pub(crate) use snapshots::read_snapshot;
@@ -109,46 +108,17 @@ use crate::checkpoint::Checkpoint;
 use crate::config::{FlushPolicy, LogConfig};
 use crate::env::LogEnv;
 use crate::error::Result;
-use crate::leader_epoch::LeaderEpochs;
-use crate::producer_state::{ProducerStates, ProducerSummary};
-use crate::segment::{IndexPace, Segment};
+use crate::producer_state::ProducerSummary;
 use compacted::Compacted;
 use context::LogContext;
 use history::FirstFlush;
 use journaled::JournalLink;
 use offloaded_range::OffloadedRange;
 use offsets::PublishedOffsets;
-use role::Leadership;
 use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
 use sync::Durability;
-
-/// State of the writer, guarded by the `writer` lock.
-pub(crate) struct WriterState {
-    active: Arc<Segment>,
-    next_offset: i64,
-    /// Determines which appends are accepted.
-    role: Role,
-    /// Whether only a mirror appends while this log leads.
-    is_mirrored: bool,
-    producers: ProducerStates,
-    epochs: LeaderEpochs,
-    pace: IndexPace,
-    /// File position up to which zeros were written behind the last frame of the active segment.
-    written_ahead: u64,
-    /// Size of the last direct flush that had records.
-    last_flush_bytes: u64,
-    /// Whether the journal could take the last append. The next one then goes to the write buffer.
-    is_journaled: bool,
-    /// Sealed segments that the next flush must sync.
-    unsynced: Vec<Arc<Segment>>,
-    /// Sealed segments whose indexes the next checkpoint writes.
-    unstored: Vec<Arc<Segment>>,
-    dir_changed: bool,
-    bytes_since_checkpoint: u64,
-    checkpoint_queued: bool,
-    epochs_changed: bool,
-}
+use writer::{WriteParts, Writer};
 
 /// An append-only sequence of records with consecutive offsets, in a folder.
 ///
@@ -183,18 +153,15 @@ impl Drop for Log {
 /// The log itself. [`Log`], the flushing threads and pending acknowledgements share it.
 pub struct LogCore {
     context: LogContext,
-    /// A copy for readers. It changes only while `writer` is locked.
-    leadership: ArcSwap<Leadership>,
+
     segments: Segments,
 
     this: Weak<LogCore>,
     journal: Option<JournalLink>,
     offloaded: OffloadedRange,
-    /// Bytes appended since the log was opened.
-    appended_bytes: AtomicU64,
 
     offsets: PublishedOffsets,
-    writer: Mutex<WriterState>,
+    writer: Writer,
 
     durability: Durability,
     compacted: Compacted,
@@ -250,7 +217,7 @@ impl LogCore {
 
     /// Bytes that were appended since the log was opened, also of records deleted since.
     pub fn appended_bytes(&self) -> u64 {
-        self.appended_bytes.load(Ordering::Relaxed)
+        self.writer.appended_bytes()
     }
 
     /// First offset that is not yet synced: a power loss can take records from here on.
@@ -328,7 +295,7 @@ impl LogCore {
             let writer = self.writer.lock();
             if config.flush != FlushPolicy::Always {
                 // This policy acknowledges the buffered records without a flush, and they must survive a kill.
-                drain_for_append(&self.context, &writer.active)?;
+                drain_for_append(&self.context, writer.active())?;
             }
             self.context.set_config(config);
         }
@@ -351,34 +318,44 @@ impl LogCore {
 
     /// The producers with idempotence state, by id.
     pub fn producers(&self) -> Vec<ProducerSummary> {
-        self.writer.lock().producers.summaries()
+        self.writer.lock().producers().summaries()
     }
 
     /// Whether the log has the idempotence state of a producer.
     pub fn has_producer(&self, producer_id: i64) -> bool {
-        self.writer.lock().producers.has(producer_id)
+        self.writer.lock().producers().has(producer_id)
     }
 
     /// Number of producers with idempotence state.
     pub fn producer_count(&self) -> usize {
-        self.writer.lock().producers.len()
+        self.writer.lock().producers().len()
     }
 
     /// Removes the producers that have been idle for `expiration_ms`, and keeps active ones whatever their timestamps are. Returns
     /// when to call it again if the log does not change. For the broker.
     #[doc(hidden)]
     pub fn expire_idle_producers(&self, now_ms: i64, expiration_ms: i64) -> Option<i64> {
-        let mut writer = self.writer.lock();
-        writer.producers.expire_idle(now_ms, expiration_ms)
+        self.writer
+            .lock()
+            .expire_idle_producers(now_ms, expiration_ms)
     }
 
     /// Removes the producers whose last batch has a timestamp before `before_ms` (Unix ms), and returns their number.
     pub fn expire_producers(&self, before_ms: i64) -> usize {
-        self.writer.lock().producers.expire(before_ms)
+        self.writer.lock().expire_producers(before_ms)
     }
 
     /// When the producer wrote last that [`Self::expire_producers`] will forget next (Unix ms).
     pub fn oldest_producer_ms(&self) -> Option<i64> {
-        self.writer.lock().producers.idle_since_ms()
+        self.writer.lock().producers().idle_since_ms()
+    }
+
+    fn write_parts(&self) -> WriteParts<'_> {
+        WriteParts {
+            context: &self.context,
+            segments: &self.segments,
+            offsets: &self.offsets,
+            compacted: &self.compacted,
+        }
     }
 }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::compacted::Compacted;
@@ -17,11 +16,11 @@ use super::offloaded_range::{self, OffloadedRange};
 use super::offsets::PublishedOffsets;
 use super::position::{LogPosition, position_of};
 use super::report::{RecoveryReport, Truncation, log_report};
-use super::role::Leadership;
 use super::segments::Segments;
-use super::snapshots::{self, Snapshots, locate_open_transactions, snapshot_of};
+use super::snapshots::{self, Snapshots, snapshot_of};
 use super::sync::Durability;
-use super::{History, Log, LogCore, Role, WriterState, truncate};
+use super::writer::{Unstored, Writer, WriterState};
+use super::{History, Log, LogCore, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
@@ -126,12 +125,11 @@ impl Log {
         let core = Arc::new_cyclic(|this: &Weak<LogCore>| LogCore {
             context: LogContext::new(env, dir, config, journal, lock, this.clone()),
             segments: Segments::new(recovered.segments, recovered.manifest),
-            leadership: ArcSwap::from_pointee(Leadership::of(&recovered.writer)),
-            writer: Mutex::new(recovered.writer),
+            writer: Writer::new(recovered.writer),
             offsets: PublishedOffsets::new(recovered.end, recovered.first_open),
             offloaded: OffloadedRange::new(&recovered.checkpoint),
             compacted: Compacted::new(&recovered.checkpoint),
-            appended_bytes: AtomicU64::new(0),
+
             appended_before: AtomicU64::new(u64::MAX),
 
             durability: Durability::default(),
@@ -365,7 +363,7 @@ impl Recovery<'_> {
             ..RecoveryReport::default()
         };
         let index = IndexBuilder::new(0, self.config.index_interval_bytes);
-        let writer = self.writer(active.clone(), index, 0, 0, Replay::default());
+        let writer = WriterState::new(active.clone(), index, 0, 0, Replay::default());
         let end = LogPosition {
             offset: 0,
             segment: 0,
@@ -475,7 +473,7 @@ impl Recovery<'_> {
         segments[active].remove_stale_index()?;
         let (checkpoint, is_stored) =
             self.make_durable(&segments, end, log_start, stored, unchanged, &replay)?;
-        let mut writer = self.writer(
+        let mut writer = WriterState::new(
             segments[active].clone(),
             scanned.index,
             end.offset,
@@ -483,17 +481,22 @@ impl Recovery<'_> {
             replay,
         );
         // A dropped epoch must leave the file before the recovery point passes its start, or the next open would accept it.
-        writer.epochs_changed = is_epoch_file_stale;
+        if is_epoch_file_stale {
+            writer.mark_epochs_changed();
+        }
         if !is_stored {
             // The recovery point moves past what was read here with the next checkpoint, which has to store it.
-            writer.epochs_changed = true;
-            writer.unstored = segments[plan.scan_from..active].to_vec();
+            writer.mark_epochs_changed();
+            writer.restore_unstored(Unstored {
+                sealed: segments[plan.scan_from..active].to_vec(),
+                epochs: None,
+            });
         }
         // Only now: finding the transactions needs the index of the active segment, which was set just
         // before.
         let segments = SegmentList::new(segments);
-        locate_open_transactions(&segments, &mut writer.producers);
-        let first_open = writer.producers.first_open().map(position_of);
+        writer.locate_open_transactions(&segments);
+        let first_open = writer.producers().first_open().map(position_of);
         Ok(Recovered {
             segments,
             first_open,
@@ -768,39 +771,5 @@ impl Recovery<'_> {
         }
         let sealed = sealed.iter().map(|segment| segment.summary());
         listed.manifest.write(&**self.disk, self.dir, sealed)
-    }
-
-    fn writer(
-        &self,
-        active: Arc<Segment>,
-        index: IndexBuilder,
-        next_offset: i64,
-        size: u64,
-        replay: Replay,
-    ) -> WriterState {
-        let (index, pace) = index.into_parts();
-        active.reopen_for_append(index);
-        if let Ok(Some(first_ms)) = active.first_timestamp() {
-            // The nearest thing to the time of the first append.
-            active.note_first_append(first_ms, first_ms);
-        }
-        WriterState {
-            role: Role::Alone,
-            is_mirrored: false,
-            active,
-            next_offset,
-            producers: replay.producers,
-            epochs: replay.epochs,
-            pace,
-            written_ahead: size,
-            last_flush_bytes: 0,
-            is_journaled: false,
-            unsynced: Vec::new(),
-            unstored: Vec::new(),
-            dir_changed: false,
-            bytes_since_checkpoint: 0,
-            checkpoint_queued: false,
-            epochs_changed: false,
-        }
     }
 }

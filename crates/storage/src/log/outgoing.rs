@@ -6,13 +6,36 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-use super::AppendMode;
 use crate::config::Format;
 use crate::error::{Result, StorageError};
 use crate::producer_state::Place;
 use crate::record::control::EndTxnMarker;
 use crate::record::{BATCH_HEADER_BYTES, Batch, BatchHeader, RecordError, TimestampType};
 use crate::replay;
+
+/// Whether this log assigns offsets or keeps those of its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AppendMode {
+    /// This replica leads: it assigns the next offsets and checks producers' sequence numbers.
+    Leader {
+        /// The current leader epoch.
+        leader_epoch: i32,
+        /// When set (Unix ms), records get this timestamp (`LogAppendTime`).
+        log_append_time: Option<i64>,
+    },
+    /// The leader that the batches come from: offsets and epochs are kept. Offsets must follow each
+    /// other, or ascend where compaction took some; see [`crate::LogCore::allow_holes_before`].
+    Follower {
+        /// Epoch of the leader that sent them.
+        leader_epoch: i32,
+    },
+    /// This replica leads, and copies another cluster: see [`crate::LogCore::set_mirrored`]. Offsets are kept as by a follower, and the
+    /// batches get the leader epoch. Sequence numbers are recorded, and not checked.
+    Mirror {
+        /// The current leader epoch.
+        leader_epoch: i32,
+    },
+}
 
 /// A batch, or a v1 message, that is being appended.
 pub(super) struct Outgoing {

@@ -16,12 +16,12 @@ use super::offsets::FlushPoint;
 use super::position::LogPosition;
 use super::segments::SyncTarget;
 use super::snapshots::snapshot_of;
+use super::writer::Unstored;
 use super::{LogCore, LogEvent};
 use crate::checkpoint::Checkpoint;
 use crate::disk;
 use crate::error::{Result, StorageError};
 use crate::flush::{FlushQueue, Flushable, Work};
-use crate::leader_epoch::LeaderEpochs;
 use crate::producer_state::Snapshot;
 use crate::segment::Segment;
 use crate::threads::Threads;
@@ -57,11 +57,10 @@ struct Synced {
 struct CheckpointWork {
     end: LogPosition,
     active: Arc<Segment>,
-    sealed: Vec<Arc<Segment>>,
+    unstored: Unstored,
     /// Producer states, and the checksum of the active segment's aborted transactions. A copy, so that
     /// appends need not wait while it is encoded.
     snapshot: Option<Snapshot>,
-    epochs: Option<LeaderEpochs>,
 }
 
 impl LogCore {
@@ -113,7 +112,7 @@ impl LogCore {
             Err(error) => {
                 // Before anything else, or the next flush would skip these segments and report them as
                 // durable.
-                self.put_back(target);
+                self.writer.lock().restore_unsynced(target);
                 if !may_repeat(&error) {
                     self.context.go_offline(&error);
                 }
@@ -135,7 +134,7 @@ impl LogCore {
             if error.is_shortage() {
                 // The owner could not note the first flush, so the flush does not count yet. The next one
                 // syncs all of it again.
-                self.put_back(target);
+                self.writer.lock().restore_unsynced(target);
             } else {
                 self.context.go_offline(&error);
             }
@@ -201,28 +200,13 @@ impl LogCore {
 
     fn flush_target(&self, is_awaited: bool) -> (SyncTarget, FlushPoint) {
         let mut writer = self.writer.lock();
-        let mut segments = std::mem::take(&mut writer.unsynced);
-        segments.push(writer.active.clone());
-        let sync_dir = std::mem::take(&mut writer.dir_changed);
+        let mut target = writer.take_unsynced();
         let mut ends = self.offsets.lock();
         if ends.end().offset > ends.durable().offset {
-            writer.last_flush_bytes = ends.unflushed_bytes(ends.end().position);
+            writer.record_flush_bytes(ends.unflushed_bytes(ends.end().position));
         }
-        let target = SyncTarget {
-            segments,
-            sync_dir,
-            awaited_from: is_awaited.then_some(ends.durable()),
-        };
+        target.awaited_from = is_awaited.then_some(ends.durable());
         (target, ends.begin_flush(&self.context))
-    }
-
-    /// Puts the segments back on the list of the next flush. The active segment is left out, because every
-    /// flush includes it, and a roll adds it when it seals it.
-    fn put_back(&self, mut target: SyncTarget) {
-        let mut writer = self.writer.lock();
-        target.segments.pop();
-        writer.unsynced.splice(..0, target.segments);
-        writer.dir_changed |= target.sync_dir;
     }
 
     /// Has a background thread make all appends durable soon. One flush serves all requests made before it starts.
@@ -271,32 +255,27 @@ impl LogCore {
         let work = self.checkpoint_work(clean);
         let written = self.write_checkpoint_files(&work, &mut current, clean);
         if written.is_err() {
-            // Put back what was not written, or the next checkpoint would skip it.
-            let mut writer = self.writer.lock();
-            writer.epochs_changed |= work.epochs.is_some();
-            writer.unstored.splice(..0, work.sealed);
+            self.writer.lock().restore_unstored(work.unstored);
         }
         written
     }
 
     fn checkpoint_work(&self, clean: bool) -> CheckpointWork {
         let mut writer = self.writer.lock();
-        writer.checkpoint_queued = false;
-        writer.bytes_since_checkpoint = 0;
+
         // Taken now, under the writer's lock: appends may add more aborted transactions before the file is
         // written.
-        let snapshot = snapshot_of(&writer.producers, Some(&writer.active));
+        let snapshot = snapshot_of(writer.producers(), Some(writer.active()));
         // Without producers the snapshot is empty, but still useful: a truncation rebuilds producer state
         // from the newest snapshot on. A log of one segment is short enough to be read whole.
         let is_short = self.segment_count() == 1;
         let snapshot = snapshot.or_else(|| (!clean && !is_short).then(Snapshot::default));
-        let epochs = std::mem::take(&mut writer.epochs_changed).then(|| writer.epochs.clone());
+        let unstored = writer.take_unstored();
         CheckpointWork {
             end: self.offsets.lock().end(),
-            active: writer.active.clone(),
-            sealed: std::mem::take(&mut writer.unstored),
+            active: writer.active().clone(),
+            unstored,
             snapshot,
-            epochs,
         }
     }
 
@@ -307,11 +286,11 @@ impl LogCore {
         clean: bool,
     ) -> Result<()> {
         self.flush()?;
-        if let Some(epochs) = &work.epochs {
+        if let Some(epochs) = &work.unstored.epochs {
             epochs.store(self.context.disk(), self.context.dir())?;
         }
         self.segments
-            .store_sealed(&self.context, &work.sealed, current)?;
+            .store_sealed(&self.context, &work.unstored.sealed, current)?;
         work.active.store_index()?;
         work.active.store_aborted()?;
         let end = work.end;

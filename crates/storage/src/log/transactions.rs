@@ -116,7 +116,7 @@ impl LogCore {
             log_append_time: None,
         };
         let appended = self.append_frames(split_batches(bytes)?, mode, |writer| {
-            writer.producers.check_marker(&marker)
+            writer.producers().check_marker(&marker)
         })?;
         self.flush_if_waited_for();
         Ok(appended)
@@ -138,9 +138,12 @@ impl LogCore {
         first_sequence: i32,
         epoch_bumps: bool,
     ) -> Option<VerificationGuard> {
-        let mut writer = self.writer.lock();
-        let producers = &mut writer.producers;
-        producers.begin_verification(producer_id, producer_epoch, first_sequence, epoch_bumps)
+        self.writer.lock().begin_verification(
+            producer_id,
+            producer_epoch,
+            first_sequence,
+            epoch_bumps,
+        )
     }
 
     /// As [`LogCore::append_batches`] as the leader, but a transactional batch is appended only if its
@@ -159,7 +162,7 @@ impl LogCore {
         let headers: Vec<_> = frames.iter().filter_map(|frame| frame.header).collect();
         let appended = self.append_frames(frames, mode, |writer| {
             let mut headers = headers.iter();
-            headers.try_for_each(|header| writer.producers.check_verified(header, guard))
+            headers.try_for_each(|header| writer.producers().check_verified(header, guard))
         })?;
         self.flush_if_waited_for();
         Ok(appended)
@@ -174,24 +177,24 @@ impl LogCore {
         guard: Option<VerificationGuard>,
     ) -> bool {
         let writer = self.writer.lock();
-        let producers = &writer.producers;
+        let producers = writer.producers();
         producers.is_verified(producer_id, producer_epoch, guard)
     }
 
     /// The open transaction of a producer.
     pub fn open_transaction(&self, producer_id: i64) -> Option<OpenTransaction> {
-        self.writer.lock().producers.open_transaction(producer_id)
+        self.writer.lock().producers().open_transaction(producer_id)
     }
 
     /// All open transactions: the producer id, the transaction, and its start as in [`Self::oldest_open_transaction_ms`].
     pub fn open_transactions(&self) -> Vec<(i64, OpenTransaction, i64)> {
-        self.writer.lock().producers.open_transactions()
+        self.writer.lock().producers().open_transactions()
     }
 
     /// Start of the oldest open transaction, Unix ms: the time of its first append, or, if recovery found
     /// it, the timestamp of its first batch.
     pub fn oldest_open_transaction_ms(&self) -> Option<i64> {
-        self.writer.lock().producers.oldest_open_ms()
+        self.writer.lock().producers().oldest_open_ms()
     }
 }
 

@@ -193,14 +193,13 @@ impl LogCore {
     ) -> Result<i64> {
         let mut writer = self.writer.lock();
         self.context.check_open()?;
-        let next_offset = writer.next_offset;
+
         let last = segments.last();
-        let same = next_offset == checked_end && Arc::ptr_eq(last, &writer.active);
-        if same && writer.active.size() > 0 {
-            self.roll(&mut writer, config, config.format, next_offset)?;
-            self.move_end(&mut writer);
+        let same = writer.next_offset() == checked_end && Arc::ptr_eq(last, writer.active());
+        if same && writer.active().size() > 0 {
+            writer.roll_at_end(self.write_parts(), config, config.format)?;
         }
-        let end = if same { &writer.active } else { last };
+        let end = if same { writer.active() } else { last };
         Ok(end.base_offset())
     }
 
@@ -247,9 +246,7 @@ impl LogCore {
         let gone: Vec<Arc<Segment>> = {
             // The writer's lock keeps the list from being replaced by a roll meanwhile.
             let mut writer = self.writer.lock();
-            writer.epochs.truncate_from_start(next.first_offset());
-            writer.epochs_changed = true;
-            self.publish_leadership(&writer);
+            writer.remove_epochs_before(next.first_offset());
             self.segments.remove_before(offset, recovery_segment)
         };
         let report = RetentionReport {
@@ -294,7 +291,7 @@ impl LogCore {
     ) -> Result<Expired> {
         let (active, youngest) = {
             let writer = self.writer.lock();
-            (writer.active.clone(), writer.pace.youngest())
+            (writer.active().clone(), writer.youngest())
         };
         let mut was_learned = false;
         let facts = segments.iter().map(|segment| {

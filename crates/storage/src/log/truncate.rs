@@ -25,7 +25,8 @@ use super::position::{LogPosition, position_of};
 use super::segments::drain;
 use super::sync::SHORTAGE_PAUSE;
 use super::transactions::aborted_of;
-use super::{LogCore, LogEvent, WriterState, snapshots};
+use super::writer::WriterGuard;
+use super::{LogCore, LogEvent, snapshots};
 use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
@@ -153,7 +154,7 @@ impl LogCore {
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         self.publish_target(&mut writer, target);
-        if !Arc::ptr_eq(before.last(), &writer.active) {
+        if !Arc::ptr_eq(before.last(), writer.active()) {
             // Its readers keep their bytes, as those of any deleted segment.
             before.last().stop_drains();
         } else if !is_planted(JournalFault::DrainAfterTruncation) {
@@ -201,22 +202,15 @@ impl LogCore {
     /// Step 1: makes the part that stays durable, with indexes and epochs, or the next open would have to
     /// rebuild them.
     fn store_kept_part(&self, target: &TruncationTarget, checkpoint: &Checkpoint) -> Result<()> {
-        let (unsynced, unstored, epochs) = {
-            let writer = self.writer.lock();
-            let stays = |segment: &&Arc<Segment>| segment.base_offset() < target.end.segment;
-            let unsynced: Vec<_> = writer.unsynced.iter().filter(stays).cloned().collect();
-            let unstored: Vec<_> = writer.unstored.iter().filter(stays).cloned().collect();
-            let epochs = writer.epochs_changed.then(|| writer.epochs.clone());
-            (unsynced, unstored, epochs)
-        };
+        let (unsynced, unstored) = self.writer.lock().pending_before(target.end.segment);
         drain(&self.context, &target.segment)?;
         for segment in unsynced.iter().chain([&target.segment]) {
             self.segments.sync_one(&self.context, segment)?;
         }
         self.segments
-            .store_sealed(&self.context, &unstored, checkpoint)?;
+            .store_sealed(&self.context, &unstored.sealed, checkpoint)?;
         target.segment.store_aborted()?;
-        if let Some(epochs) = epochs {
+        if let Some(epochs) = unstored.epochs {
             // Including epochs of records that are to be removed: until step 2 a crash leaves the old end.
             epochs.store(self.context.disk(), self.context.dir())?;
         }
@@ -246,12 +240,12 @@ impl LogCore {
     }
 
     /// Lets readers see the shorter log, and moves the writer to its end.
-    fn publish_target(&self, writer: &mut WriterState, target: TruncationTarget) {
+    fn publish_target(&self, writer: &mut WriterGuard<'_>, target: TruncationTarget) {
         let TruncationTarget { end, segment, .. } = target;
         self.offloaded.truncate(end.offset);
         self.compacted.truncate(end.offset);
         let first_open = target.producers.first_open().map(position_of);
-        self.hide_epochs(writer);
+        writer.hide_epochs();
         self.offsets.lock().truncate(end, end.offset, first_open);
         // Step 3 also removes the segments before the last one if the log starts in that.
         self.segments
@@ -259,9 +253,7 @@ impl LogCore {
         let (index, pace) = target.index.into_parts();
         segment.reopen_truncated(index, end.position);
         segment.set_aborted(&target.aborted);
-        writer.epochs.truncate_from_end(end.offset);
-        writer.go_on_at(end, segment, pace, target.producers);
-        self.publish_leadership(writer);
+        writer.resume_after_truncation(end, segment, pace, target.producers);
     }
 
     fn reset_at(
@@ -290,7 +282,7 @@ impl LogCore {
         let before = self.segments.load_full();
         if !is_planted(JournalFault::DrainAfterReset) {
             // The new segment may have the same name, and so the same inode.
-            writer.active.stop_drains();
+            writer.active().stop_drains();
         }
         if let Err(error) = self.publish_empty(&mut writer, &decided, state.unwrap_or_default()) {
             // Step 2 is done, so the next open finishes the truncation.
@@ -302,7 +294,7 @@ impl LogCore {
 
     fn publish_empty(
         &self,
-        writer: &mut WriterState,
+        writer: &mut WriterGuard<'_>,
         decided: &Checkpoint,
         state: Replay,
     ) -> Result<()> {
@@ -328,14 +320,11 @@ impl LogCore {
         // Every pending append fails, since its record is gone, even if the log starts again at a higher
         // offset.
         let first_open = state.producers.first_open().map(position_of);
-        self.hide_epochs(writer);
+        writer.hide_epochs();
         self.offsets.lock().truncate(end, 0, first_open);
         self.offloaded.publish(decided);
         self.segments.reset(segment.clone());
-        writer.epochs = state.epochs;
-        let pace = IndexPace::new(interval);
-        writer.go_on_at(end, segment, pace, state.producers);
-        self.publish_leadership(writer);
+        writer.resume_after_reset(end, segment, IndexPace::new(interval), state);
         Ok(())
     }
 
@@ -384,29 +373,6 @@ impl LogCore {
                 Err(error)
             }
         }
-    }
-}
-
-impl WriterState {
-    /// Makes the next append go to `end`, in `segment`.
-    fn go_on_at(
-        &mut self,
-        end: LogPosition,
-        segment: Arc<Segment>,
-        pace: IndexPace,
-        producers: ProducerStates,
-    ) {
-        // Step 1 synced and listed the segments that stay. If they were left for the next flush and checkpoint,
-        // retention could remove them before, and compaction replace them: the manifest would then list files
-        // that are no longer there, and the log could not be opened.
-        self.unsynced.clear();
-        self.unstored.clear();
-        self.active = segment;
-        self.next_offset = end.offset;
-        self.producers = producers;
-        self.epochs_changed = true;
-        self.pace = pace;
-        self.written_ahead = end.position;
     }
 }
 

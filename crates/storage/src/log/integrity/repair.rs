@@ -58,12 +58,10 @@ impl SegmentRepair {
             if segment.base_offset() != base_offset || segment.size() == 0 || !is_original {
                 return Ok(None);
             }
-            if Arc::ptr_eq(&segment, &writer.active) {
-                let end = writer.next_offset;
-                log.roll(&mut writer, &log.config(), Format::V2, end)?;
-                log.move_end(&mut writer);
+            if Arc::ptr_eq(&segment, writer.active()) {
+                writer.roll_at_end(log.write_parts(), &log.config(), Format::V2)?;
             }
-            (segment, writer.epochs.clone())
+            (segment, writer.epochs().clone())
         };
         log.checkpoint()?;
         let mut repair = Self::new(

@@ -94,7 +94,7 @@ impl Scrub {
             let at = segments.containing(self.offsets.start);
             let end = segments
                 .get(at + 1)
-                .map_or(writer.next_offset, |it| it.base_offset());
+                .map_or(writer.next_offset(), |it| it.base_offset());
             (segments[at].clone(), segments[at].size(), end)
         };
         let base_offset = segment.base_offset();
@@ -146,7 +146,7 @@ impl Scrub {
             .bypassing_cache(self.step_bytes as usize);
         // Epochs matter only between replicas, and the history omits those of deleted records.
         let epochs = if log.is_replicated() && !is_planted(Fault::UncheckedEpochs) {
-            log.writer.lock().epochs.clone()
+            log.writer.lock().epochs().clone()
         } else {
             LeaderEpochs::default()
         };

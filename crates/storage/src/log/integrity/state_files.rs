@@ -46,7 +46,7 @@ fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
     // Recovery rebuilds epochs that are missing or invalid, so only an unreadable file matters.
     let path = leader_epoch::path(dir);
     if is_damaged(disk, &path, || LeaderEpochs::load(disk, dir).map(|_| true))? {
-        log.writer.lock().epochs_changed = true;
+        log.writer.lock().mark_epochs_changed();
         drop(current);
         log.checkpoint()?;
         repaired.push(path);
