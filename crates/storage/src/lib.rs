@@ -32,6 +32,7 @@ mod env;
 mod epoch_check;
 mod error;
 mod flush;
+mod history;
 pub mod index;
 mod journal;
 mod leader_epoch;
@@ -40,6 +41,7 @@ mod manifest;
 pub mod offline;
 mod page_cache;
 pub mod planted;
+mod position;
 mod producer_state;
 pub mod record;
 mod recovery;
@@ -50,6 +52,7 @@ mod salvage;
 mod segment;
 pub mod system;
 mod threads;
+mod unreadable;
 mod waits;
 mod walk;
 mod zeros;
@@ -62,6 +65,7 @@ pub use config::{CleanupPolicy, FlushPolicy, Format, LogConfig};
 pub use env::{Clock, LogEnv, SharedByLogs, lock_dir, system_time_ms};
 pub use error::{Result, StorageError};
 pub use flush::{FlushObserver, Flusher};
+pub use history::{History, NoteFirstFlush};
 pub use index::AbortedTransaction;
 pub use journal::{
     DeferredCommit, Journal, JournalFigures, JournalOptions, LastUse, ReplayReport, WriteGuard,
@@ -70,9 +74,9 @@ pub use journal::{
 pub use log::integrity;
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Committed, CommittedAppend, Conditional, Cut,
-    History, Listener, LocalRetention, Log, LogCore, LogEvent, LogSlice, NewRecord, NoteFirstFlush,
-    OffloadedPrefix, OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport,
-    RetentionReport, Role, SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
+    Listener, LocalRetention, Log, LogCore, LogEvent, LogSlice, NewRecord, OffloadedPrefix,
+    OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport, RetentionReport, Role,
+    SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
 };
 pub use producer_state::{EndMarker, OpenTransaction, ProducerSummary, VerificationGuard};
 pub use salvage::{Kept, SalvageFile, SalvagedPiece, SoundBatches};

@@ -19,10 +19,10 @@ use super::faults::{JournalFault, is_planted};
 use super::frame::{FrameBuilder, HEADER_BYTES, MAX_ENTRY_HEADER_BYTES, MAX_FRAME_BYTES};
 use super::state::{self, Listed};
 use super::stream::Stream;
-use super::{JournalCore, Mode};
+use super::{JournalCore, JournaledLog, Mode, TakenEntry};
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{IoContext, Result};
-use crate::log::{LogCore, TakenEntry};
+
 use crate::threads::Threads;
 use crate::waits::INDIRECT_GRACE;
 
@@ -56,7 +56,7 @@ impl CurrentFile {
 /// An entry that is not acknowledged yet.
 pub(super) struct Pending {
     stream: Arc<Stream>,
-    log: Arc<LogCore>,
+    log: Arc<dyn JournaledLog>,
     taken: TakenEntry,
 }
 
@@ -162,7 +162,7 @@ impl JournalCore {
         writer.waiting.append(&mut self.queue.lock());
         let unwritten = writer.entries.drain(..).map(|entry| entry.stream);
         for stream in unwritten.chain(writer.waiting.drain(..)) {
-            if let Some(log) = stream.log.upgrade() {
+            if let Some(log) = stream.log() {
                 log.flush_directly(&stream);
             }
         }
@@ -228,7 +228,7 @@ impl JournalCore {
         while writer.frame.len() + self.max_entry_len() <= room
             && let Some(stream) = writer.waiting.pop_front()
         {
-            let Some(log) = stream.log.upgrade() else {
+            let Some(log) = stream.log() else {
                 continue;
             };
             if let Some(taken) = log.take_entry(&stream, &mut writer.frame) {

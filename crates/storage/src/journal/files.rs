@@ -330,8 +330,6 @@ impl Files {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Weak;
-
     use super::*;
 
     /// Carries out all plans. Returns the numbers of the created and of the deleted files.
@@ -362,7 +360,7 @@ mod tests {
     #[test]
     fn files_are_created_when_needed_used_again_and_deleted_after_an_hour() {
         let (mut files, now) = (Files::new(4, 0), Duration::from_secs(1));
-        let stream = Stream::new(1, "t-0".to_owned(), Weak::new());
+        let stream = Stream::new(1, "t-0".to_owned(), None);
         assert_eq!(settle(&mut files, Need::Nothing, now), (vec![], vec![]));
         assert_eq!(settle(&mut files, Need::Room, now).0, [0]);
         fill(&mut files, &stream);
@@ -387,7 +385,7 @@ mod tests {
     #[test]
     fn a_log_that_cannot_be_synced_holds_only_its_own_files() {
         let (mut files, now) = (Files::new(4, 0), Duration::ZERO);
-        let [bad, good] = [1, 2].map(|id| Stream::new(id, format!("t-{id}"), Weak::new()));
+        let [bad, good] = [1, 2].map(|id| Stream::new(id, format!("t-{id}"), None));
         for stream in [&bad, &good] {
             settle(&mut files, Need::Room, now);
             fill(&mut files, stream);

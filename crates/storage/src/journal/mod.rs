@@ -35,6 +35,7 @@ mod faults;
 mod files;
 mod frame;
 mod job;
+mod journaled_log;
 mod open;
 mod options;
 mod orphans;
@@ -65,15 +66,14 @@ pub use preview::JournalProblem;
 pub(crate) use budget::{Budget, Share};
 pub(crate) use faults::{JournalFault, is_planted};
 pub(crate) use frame::{Entry, FrameBuilder};
+pub(crate) use journaled_log::{JournaledLog, TakenEntry};
 pub(crate) use preview::{Preview, Previewer};
 pub(crate) use stream::Stream;
 
-use crate::config::LogConfig;
 use crate::disk::{DirLock, Disk};
 use crate::env::LogEnv;
 use crate::error::{Result, StorageError};
-use crate::integrity::ReplicaContext;
-use crate::log::{History, Log, LogCore, RecoveryReport};
+
 use crate::waits::Ticket;
 use commit::{Pending, Writer};
 use demand::Demand;
@@ -263,38 +263,8 @@ impl fmt::Debug for Journal {
 }
 
 impl Journal {
-    /// As [`Log::open_known`], for a log that uses this journal. `dir` is a folder directly in the data folder.
-    ///
-    /// # Errors
-    /// As [`Log::open_known`], also when the log's entries cannot be replayed or the journal is damaged.
-    /// [`StorageError::InvalidConfig`] for a folder in another place.
-    pub fn open_log(
-        &self,
-        dir: &Path,
-        config: LogConfig,
-        history: &History,
-    ) -> Result<(Arc<Log>, RecoveryReport)> {
-        self.open_replica(dir, config, history, ReplicaContext::default())
-    }
-
-    /// As [`Self::open_log`], for a replica of a partition.
-    #[doc(hidden)]
-    pub fn open_replica(
-        &self,
-        dir: &Path,
-        config: LogConfig,
-        history: &History,
-        replica: ReplicaContext,
-    ) -> Result<(Arc<Log>, RecoveryReport)> {
-        self.core.expect_folder_name(dir)?;
-        Log::open_in(
-            &self.core.env,
-            dir,
-            config,
-            history,
-            Some(&self.core),
-            replica,
-        )
+    pub(crate) fn core(&self) -> &Arc<JournalCore> {
+        &self.core
     }
 
     /// Lets the appends that this thread makes before it drops the result share one frame.
@@ -420,6 +390,10 @@ impl JournalCore {
             })
     }
 
+    pub(crate) fn env(&self) -> &LogEnv {
+        &self.env
+    }
+
     /// A number that clients cannot predict, and that is not 0.
     pub(crate) fn random_id(&self) -> u64 {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
@@ -427,8 +401,8 @@ impl JournalCore {
     }
 
     /// A stream with a new id.
-    pub(crate) fn new_stream(&self, folder: &str, log: Weak<LogCore>) -> Arc<Stream> {
-        Stream::new(self.random_id(), folder.to_owned(), log)
+    pub(crate) fn new_stream(&self, folder: &str, log: Weak<dyn JournaledLog>) -> Arc<Stream> {
+        Stream::new(self.random_id(), folder.to_owned(), Some(log))
     }
 
     /// Empty shares of the buffered bytes, and of the logs with unsynced bytes.

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::Weak;
 
 use super::faults::{JournalFault, is_planted};
 use super::files::Files;
@@ -233,7 +232,7 @@ fn first_state(
     mut files: Files,
     options: &JournalOptions,
 ) -> State {
-    let orphan = |folder: String| (folder.clone(), Stream::new(0, folder, Weak::new()));
+    let orphan = |folder: String| (folder.clone(), Stream::new(0, folder, None));
     let orphans: Orphans = replayed.failed.into_iter().map(orphan).collect();
     for (listed, folders) in replayed.files {
         unlisted.remove(&listed.number);

@@ -15,7 +15,7 @@ use super::stream::Stream;
 use super::{Journal, JournalCore};
 use crate::checkpoint;
 use crate::error::{Result, StorageError};
-use crate::log::History;
+use crate::history::History;
 
 /// A failed replay answers one attempt to open its log within this time.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);

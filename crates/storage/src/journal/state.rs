@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use crate::checkpoint::{with_checksum, without_checksum};
 use crate::disk::{Disk, replace_file_named};
 use crate::error::{IoContext, Result, StorageError};
-use crate::integrity::read_or_zeros;
+use crate::unreadable::read_or_zeros;
 
 const FILE_NAME: &str = "state";
 const MAGIC: &str = "dlog-journal ";

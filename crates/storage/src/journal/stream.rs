@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use crate::log::LogCore;
+use super::JournaledLog;
 
 /// The entries of one log under one stream id. A file of the journal stays live until each stream in it is synced or released.
 #[derive(Debug)]
@@ -14,14 +14,15 @@ pub(crate) struct Stream {
     pub(crate) folder: String,
     /// A hash of that name, which is the same in each run.
     pub(crate) folder_hash: u32,
-    pub(super) log: Weak<LogCore>,
+    /// `None` for entries of an earlier run.
+    log: Option<Weak<dyn JournaledLog>>,
     is_released: AtomicBool,
     /// Salt of the last file that lists this stream.
     last_file: AtomicU64,
 }
 
 impl Stream {
-    pub(super) fn new(id: u64, folder: String, log: Weak<LogCore>) -> Arc<Self> {
+    pub(super) fn new(id: u64, folder: String, log: Option<Weak<dyn JournaledLog>>) -> Arc<Self> {
         Arc::new(Self {
             id,
             folder_hash: crc32c::crc32c(folder.as_bytes()),
@@ -30,6 +31,11 @@ impl Stream {
             is_released: AtomicBool::new(false),
             last_file: AtomicU64::new(0),
         })
+    }
+
+    /// The log, unless it was dropped or belongs to an earlier run.
+    pub(super) fn log(&self) -> Option<Arc<dyn JournaledLog>> {
+        self.log.as_ref()?.upgrade()
     }
 
     /// Notes that no replay needs the entries: the checkpoint has lost the id, or the log is deleted.

@@ -14,10 +14,10 @@ use super::faults::{JournalFault, is_planted};
 use super::files::{Need, Plan};
 use super::state::{self, Listed};
 use super::stream::Stream;
-use super::{JournalCore, Mode, State, WriteGuard};
+use super::{JournalCore, JournaledLog, Mode, State, WriteGuard};
 use crate::disk::{self, OpenMode, write_zeros};
 use crate::error::{IoContext, Result};
-use crate::log::LogCore;
+
 use crate::segment::remove_if_there;
 
 /// Number of logs that a pass syncs at a time. More would delay the syncs of the writer.
@@ -48,7 +48,7 @@ impl FolderState {
 
 /// A range of a segment whose write-back is to begin.
 pub(super) struct WriteBack {
-    log: Weak<LogCore>,
+    log: Weak<dyn JournaledLog>,
     segment: i64,
     range: Range<u64>,
 }
@@ -293,7 +293,7 @@ impl JournalCore {
     }
 
     /// Has the write-back of a range begin in the background, so that the next pass causes no burst.
-    pub(super) fn write_back(&self, log: &Arc<LogCore>, segment: i64, range: Range<u64>) {
+    pub(super) fn write_back(&self, log: &Arc<dyn JournaledLog>, segment: i64, range: Range<u64>) {
         self.write_backs.lock().push(WriteBack {
             log: Arc::downgrade(log),
             segment,
@@ -322,9 +322,6 @@ fn sync(stream: &Stream) -> bool {
     if stream.is_released() || is_planted(JournalFault::FreedBeforeSync) {
         return true;
     }
-    let is_synced = stream
-        .log
-        .upgrade()
-        .is_some_and(|log| log.sync_journaled().is_ok());
+    let is_synced = stream.log().is_some_and(|log| log.sync_journaled().is_ok());
     is_synced || is_planted(JournalFault::FreedForOfflineLog)
 }

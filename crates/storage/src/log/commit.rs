@@ -9,11 +9,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::notifier::WaiterKey;
-use super::position::LogPosition;
 use super::{Acknowledged, Appended, LogCore, LogEvent, Role};
 use crate::config::FlushPolicy;
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
+use crate::position::LogPosition;
 use crate::record::RecordError;
 use crate::segment::SegmentList;
 

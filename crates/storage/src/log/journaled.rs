@@ -14,11 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::LogCore;
-use super::offsets::{Enrolled, EntryRequest, TakenEntry};
+use super::offsets::{Enrolled, EntryRequest};
 use crate::checkpoint::{self, Checkpoint};
 use crate::error::Result;
 use crate::flush::Work;
-use crate::journal::{FrameBuilder, JournalCore, JournalFault, Mode, Stream, is_planted};
+use crate::journal::{
+    FrameBuilder, JournalCore, JournalFault, JournaledLog, Mode, Stream, TakenEntry, is_planted,
+};
 use crate::segment::Drain;
 
 /// Time until a failed enrollment is tried again, in ms.
@@ -165,13 +167,10 @@ impl LogCore {
         let link = self.journal.as_ref().filter(|_| self.request_entry());
         link.inspect(|link| link.journal.wake_writer()).is_some()
     }
+}
 
-    /// Moves the buffered bytes into a frame. Without such bytes it asks for a direct flush, if one is needed.
-    pub(crate) fn take_entry(
-        &self,
-        stream: &Stream,
-        frame: &mut FrameBuilder,
-    ) -> Option<TakenEntry> {
+impl JournaledLog for LogCore {
+    fn take_entry(&self, stream: &Stream, frame: &mut FrameBuilder) -> Option<TakenEntry> {
         let mut ends = self.offsets.lock();
         let taken = ends.take_entry(stream, frame);
         let needs_flush = taken.is_none() && ends.durable().offset < ends.end().offset;
@@ -182,8 +181,7 @@ impl LogCore {
         taken
     }
 
-    /// Moves the durable end behind an entry that is synced. Returns whether it has moved.
-    pub(crate) fn acknowledge_entry(&self, stream: &Stream, taken: &TakenEntry) -> bool {
+    fn acknowledge_entry(&self, stream: &Stream, taken: &TakenEntry) -> bool {
         let mut ends = self.offsets.lock();
         if !ends.uses_stream(stream) && !is_planted(JournalFault::AcknowledgedAfterWithdrawal) {
             drop(ends);
@@ -194,9 +192,7 @@ impl LogCore {
         ends.acknowledge_entry(&self.context, stream, taken)
     }
 
-    /// Reports the durable end after an entry has moved it. A truncation may have begun since: it must not be followed by the
-    /// report of an earlier end.
-    pub(crate) fn report_entry(&self, stream: &Stream) {
+    fn report_entry(&self, stream: &Stream) {
         let reporting = self.durability.reporting.lock();
         if self.offsets.lock().uses_stream(stream) {
             self.report_durable(&reporting);
@@ -205,20 +201,17 @@ impl LogCore {
         }
     }
 
-    /// Flushes directly what the journal has not made durable.
-    pub(crate) fn flush_directly(&self, stream: &Stream) {
+    fn flush_directly(&self, stream: &Stream) {
         self.offsets.lock().cancel_entry(stream);
         self.request_direct_flush();
     }
 
-    /// Syncs the segments, so that the journal can free the entries that it has so far.
-    pub(crate) fn sync_journaled(&self) -> Result<()> {
+    fn sync_journaled(&self) -> Result<()> {
         self.context.check_open()?;
         self.flush()
     }
 
-    /// Starts the write-back of a range, if it is in the active segment. A roll syncs the others.
-    pub(crate) fn start_write_back(&self, segment: i64, range: Range<u64>) {
+    fn start_write_back(&self, segment: i64, range: Range<u64>) {
         let active = self.segments.load().last().clone();
         if active.base_offset() == segment
             && active.drain(Drain::FullPages).is_ok()

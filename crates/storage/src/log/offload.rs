@@ -6,13 +6,13 @@
 //! Invariant: while records are offloaded, the local start is the base offset of the first segment.
 
 use super::offloaded_range::max_ms_in;
-use super::position::LogPosition;
 use super::{LogCore, RetentionReport, snapshots};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::disk::replace_file_named;
 use crate::error::{Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
+use crate::position::LogPosition;
 use crate::producer_state::{self, Snapshot};
 use crate::replay::Replay;
 use crate::retention::local_age_from_ms;

@@ -9,18 +9,17 @@ use parking_lot::Mutex;
 
 use super::compacted::Compacted;
 use super::context::LogContext;
-use super::history::FirstFlush;
+use super::first_flush::FirstFlush;
 use super::integrity::{ReplicaContext, completeness};
 use super::journaled::JournalLink;
 use super::offloaded_range::{self, OffloadedRange};
 use super::offsets::PublishedOffsets;
-use super::position::{LogPosition, position_of};
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::segments::Segments;
 use super::snapshots::{self, Snapshots, snapshot_of};
 use super::sync::Durability;
 use super::writer::{Unstored, Writer, WriterState};
-use super::{History, Log, LogCore, truncate};
+use super::{Log, LogCore, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
@@ -28,9 +27,11 @@ use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
 use crate::env::{Clock, LogEnv, lock_dir};
 use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result, StorageError};
-use crate::journal::JournalCore;
+use crate::history::History;
+use crate::journal::{Journal, JournalCore};
 use crate::manifest::{Listed, Manifest};
 use crate::planted::{Fault, is_planted};
+use crate::position::{LogPosition, position_of};
 use crate::producer_state::AbortedFacts;
 use crate::recovery::{self, FoundSegment, Plan, Scanned};
 use crate::replay::Replay;
@@ -82,7 +83,7 @@ impl Log {
     }
 
     /// As [`Log::open_known`], with the journal that the log uses.
-    pub(crate) fn open_in(
+    fn open_in(
         env: &LogEnv,
         dir: &Path,
         config: LogConfig,
@@ -177,6 +178,36 @@ impl Log {
         };
         // It syncs the folder, and with it the name of the segment.
         checkpoint::write(&**disk, dir, &checkpoint)
+    }
+}
+
+impl Journal {
+    /// As [`Log::open_known`], for a log that uses this journal. `dir` is a folder directly in the data folder.
+    ///
+    /// # Errors
+    /// As [`Log::open_known`], also when the log's entries cannot be replayed or the journal is damaged.
+    /// [`StorageError::InvalidConfig`] for a folder in another place.
+    pub fn open_log(
+        &self,
+        dir: &Path,
+        config: LogConfig,
+        history: &History,
+    ) -> Result<(Arc<Log>, RecoveryReport)> {
+        self.open_replica(dir, config, history, ReplicaContext::default())
+    }
+
+    /// As [`Self::open_log`], for a replica of a partition.
+    #[doc(hidden)]
+    pub fn open_replica(
+        &self,
+        dir: &Path,
+        config: LogConfig,
+        history: &History,
+        replica: ReplicaContext,
+    ) -> Result<(Arc<Log>, RecoveryReport)> {
+        let journal = self.core();
+        journal.expect_folder_name(dir)?;
+        Log::open_in(journal.env(), dir, config, history, Some(journal), replica)
     }
 }
 

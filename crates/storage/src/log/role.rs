@@ -1,9 +1,9 @@
 //! The role of a log among the replicas of its partition, and its leader epochs.
 
-use super::position::LogPosition;
 use super::writer::Role;
 use super::{LogCore, LogEvent};
 use crate::error::Result;
+use crate::position::LogPosition;
 
 impl LogCore {
     /// The newest leader epoch in the log.

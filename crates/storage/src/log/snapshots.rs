@@ -16,12 +16,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::context::LogContext;
-use super::position::LogPosition;
 use super::segments::Segments;
 use crate::checkpoint::Checkpoint;
 use crate::disk::{Disk, read_file, replace_file_named};
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
+use crate::position::LogPosition;
 use crate::producer_state::{self, AbortedFacts, Place, ProducerStates, Snapshot};
 use crate::replay;
 use crate::segment::{Segment, SegmentList};

@@ -21,7 +21,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::notifier::Operation;
-use super::position::{LogPosition, position_of};
 use super::segments::drain;
 use super::sync::SHORTAGE_PAUSE;
 use super::transactions::aborted_of;
@@ -33,6 +32,7 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::index::{AbortedTransaction, facts_with};
 use crate::journal::{JournalFault, is_planted};
 use crate::leader_epoch;
+use crate::position::{LogPosition, position_of};
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};
 use crate::replay::Replay;
 use crate::segment::{

@@ -8,17 +8,16 @@ mod repair;
 mod scrub;
 mod source;
 mod state_files;
-mod unreadable;
 
 use std::path::PathBuf;
 
+pub use crate::unreadable::{is_media_error, is_unreadable, read_or_zeros};
 pub use completeness::{ReplicaContext, may_be_incomplete};
 pub use repair::SegmentRepair;
 pub use scrub::{DamagedSegment, Scrub, Scrubbed};
 pub(super) use source::sound_prefix_len;
 pub use source::{sound_batches, sound_batches_in};
 pub use state_files::repair_state_files;
-pub use unreadable::{is_media_error, is_unreadable, read_or_zeros};
 
 pub use super::notifier::{FailureListener, Operation};
 pub use crate::page_cache::reconcile_file;

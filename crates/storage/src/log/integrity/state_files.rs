@@ -5,13 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::unreadable::is_unreadable;
 use crate::checkpoint::{self, Checkpoint};
 use crate::disk::{Disk, ExpectedUse, OpenMode};
 use crate::error::Result;
 use crate::leader_epoch::{self, LeaderEpochs};
 use crate::log::LogCore;
 use crate::manifest::{self, Listed};
+use crate::unreadable::is_unreadable;
 
 /// Rewrites the checkpoint, the manifest and the leader epochs if they are damaged, and returns the paths of those that were.
 /// Blocks on the disk.

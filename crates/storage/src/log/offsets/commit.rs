@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use super::LogEnds;
 use super::places::BatchPlace;
-use crate::log::position::LogPosition;
+use crate::position::LogPosition;
 
 /// How many appends are remembered. When followers are further behind, the index is asked.
 const MAX_PENDING: usize = 1024;

@@ -9,26 +9,17 @@
 //! Invariants:
 //! - a buffer contains the bytes from its position to the log end, all in one segment;
 //! - the bytes before an anchored buffer are durable, or in the frame that is being written.
-//!
-//! Write-back starts once per MiB of a log, so that a pass finds little to write. The positions differ between logs, because logs
-//! that grow at the same rate would otherwise start together and stall the journal.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogEnds;
 use super::places::RecentBatches;
 use crate::journal::{
-    Entry, FrameBuilder, JournalCore, JournalFault, Mode, Share, Stream, is_planted,
+    Entry, FrameBuilder, JournalCore, JournalFault, Mode, Share, Stream, TakenEntry, is_planted,
 };
 use crate::log::context::LogContext;
 use crate::log::outgoing::Outgoing;
-use crate::log::position::LogPosition;
-
-/// Write-back begins for each whole unit of this size in a segment.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
-
-const PAGE_BYTES: u64 = 4096;
+use crate::position::LogPosition;
 
 /// An empty buffer keeps this much memory until the next direct flush.
 const KEPT_CAPACITY: usize = 4096;
@@ -64,24 +55,6 @@ struct Buffer {
 pub(super) struct BufferId {
     stream: u64,
     number: u64,
-}
-
-/// The part of a segment that an entry has.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TakenEntry {
-    start: u64,
-    pub(crate) end: LogPosition,
-}
-
-impl TakenEntry {
-    /// The unit of write-back that this entry completes. The units of each log begin at other positions: logs that grow at the
-    /// same rate would otherwise all begin their write-back at once, and delay the syncs of the journal.
-    pub(crate) fn write_back_range(&self, stream: &Stream) -> Option<Range<u64>> {
-        let shift = u64::from(stream.folder_hash) % (WRITE_BACK_BYTES / PAGE_BYTES) * PAGE_BYTES;
-        let end = (self.end.position + shift) / WRITE_BACK_BYTES * WRITE_BACK_BYTES;
-        let end = end.saturating_sub(shift);
-        (self.start < end).then(|| end.saturating_sub(WRITE_BACK_BYTES)..end)
-    }
 }
 
 /// What a flush request has to do to reach the journal.

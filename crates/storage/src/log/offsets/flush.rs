@@ -4,8 +4,8 @@ use super::LogEnds;
 use super::entry_buffer::BufferId;
 use crate::journal::{self, JournalFault};
 use crate::log::context::LogContext;
-use crate::log::position::LogPosition;
 use crate::planted::{Fault, is_planted};
+use crate::position::LogPosition;
 
 /// The state of a log at the beginning of a direct flush.
 #[derive(Clone, Copy, Debug)]

@@ -22,15 +22,14 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use parking_lot::{Mutex, MutexGuard};
 
-pub(crate) use entry_buffer::TakenEntry;
 pub(super) use entry_buffer::{Enrolled, EntryRequest};
 pub(super) use flush::FlushPoint;
 pub(super) use places::BatchPlace;
 
 use super::context::LogContext;
 use super::outgoing::Outgoing;
-use super::position::LogPosition;
 use crate::error::{Result, StorageError};
+use crate::position::LogPosition;
 use crate::producer_state::Completed;
 use commit::CommitMark;
 use stable::PendingMarker;

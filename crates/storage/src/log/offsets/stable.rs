@@ -3,7 +3,7 @@
 //! Invariant: the last stable offset stays at the first record of a transaction until its end marker is acknowledged.
 
 use super::LogEnds;
-use crate::log::position::{LogPosition, position_of};
+use crate::position::{LogPosition, position_of};
 use crate::producer_state::Completed;
 
 /// A transaction whose end marker is in the log but not acknowledged.

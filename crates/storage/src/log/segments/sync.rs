@@ -10,7 +10,7 @@ use crate::disk::{self, DirHandle, DiskFile};
 use crate::error::{IoContext, Result};
 use crate::journal::{self, JournalFault};
 use crate::log::context::LogContext;
-use crate::log::position::LogPosition;
+use crate::position::LogPosition;
 use crate::segment::{Drain, Segment};
 
 /// The files that one sync covers.

@@ -10,8 +10,8 @@ use crate::index::AbortedTransaction;
 use crate::log::notifier::Operation;
 use crate::log::offsets::PublishedOffsets;
 use crate::log::outgoing::{AppendMode, Outgoing, follower_offset};
-use crate::log::position::{LogPosition, position_of};
 use crate::log::segments::Segments;
+use crate::position::{LogPosition, position_of};
 use crate::producer_state::Completed;
 
 /// The target of this module's log events. Log directives select events by it, so it must not change.

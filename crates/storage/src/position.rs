@@ -12,7 +12,7 @@ pub(crate) struct LogPosition {
 }
 
 /// Where a transaction begins.
-pub(super) fn position_of(open: &Open) -> LogPosition {
+pub(crate) fn position_of(open: &Open) -> LogPosition {
     // The position is unknown when the log could not be read during recovery. `i64::MIN` then lets readers
     // of committed records see nothing, in any segment.
     let (segment, position) = open

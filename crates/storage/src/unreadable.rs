@@ -6,6 +6,9 @@ use std::path::Path;
 use crate::disk::{Disk, OpenMode, read_file};
 use crate::error::StorageError;
 
+/// The target of this module's log events. Log directives select events by it, so it must not change.
+const LOG_TARGET: &str = "dlog_storage::log::integrity::unreadable";
+
 /// The errors for data that the device has lost, or that fails the checks of the file system.
 const MEDIA_ERRORS: &[i32] = &[
     libc::EIO,
@@ -39,6 +42,6 @@ pub fn read_or_zeros(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec
         }
     }
     let len = disk.open(path, OpenMode::Read)?.len()?;
-    tracing::warn!(event = "file_damaged", path = %path.display(), "the disk cannot read the file, so it is treated as damaged");
+    tracing::warn!(target: LOG_TARGET,event = "file_damaged", path = %path.display(), "the disk cannot read the file, so it is treated as damaged");
     Ok(vec![0; len.min(limit) as usize])
 }
