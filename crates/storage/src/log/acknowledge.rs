@@ -6,10 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use parking_lot::{Condvar, Mutex};
-
 use super::notifier::WaiterKey;
-use super::sync::{SHORTAGE_PAUSE, may_repeat};
 use super::{Appended, LogCore};
 use crate::error::Result;
 use crate::planted::{Fault, is_planted};
@@ -138,41 +135,19 @@ impl LogCore {
             .check_not_truncated(last_offset, truncations_before, || self.log_start_offset())
     }
 
-    /// Blocks until acknowledged (group commit): one of the waiting threads flushes for all appends so far,
-    /// while the others sleep.
+    /// Blocks until an append is acknowledged, by the journal or by a direct flush.
     pub(super) fn wait_acknowledged(&self, last_offset: i64, truncations: u64) -> Result<()> {
         // The only thread of a simulation cannot wait for the writer of the journal.
-        if matches!(self.context.threads(), Threads::System) && self.request_entry_at_once() {
+        if matches!(self.context.threads(), Threads::System)
+            && self.durability.request_entry_at_once(&self.offsets)
+        {
             return block_on(self.wait_for(last_offset, truncations));
         }
-        let mut busy = self.durability.group.busy.lock();
-        while !self.is_acknowledged(last_offset) {
-            self.check_not_truncated(last_offset, truncations)?;
-            if *busy {
-                self.durability.group.done.wait(&mut busy);
-                continue;
-            }
-            *busy = true;
-            drop(busy);
-            let result = self.flush_for_commits();
-            busy = self.durability.group.busy.lock();
-            *busy = false;
-            self.durability.group.done.notify_all();
-            match result {
-                // The record is in the log and will be on the disk. A caller that got an error now would find the
-                // record there later.
-                Err(error) if may_repeat(&error) && self.context.offline_reason().is_none() => {
-                    drop(busy);
-                    if !self.context.threads().sleep(SHORTAGE_PAUSE) {
-                        return Err(error);
-                    }
-                    busy = self.durability.group.busy.lock();
-                }
-                flushed => flushed?,
-            }
-        }
-        drop(busy);
-        self.check_not_truncated(last_offset, truncations)
+        let is_acknowledged = || self.is_acknowledged(last_offset);
+        let check_kept = || self.check_not_truncated(last_offset, truncations);
+        self.durability
+            .flush_in_group(self.flush_parts(), is_acknowledged, check_kept)?;
+        check_kept()
     }
 }
 
@@ -193,12 +168,4 @@ fn block_on(mut acknowledged: Acknowledged) -> Result<()> {
             Poll::Pending => thread::park(),
         }
     }
-}
-
-/// Lets one of the threads that block in `wait_acknowledged` flush for all.
-#[derive(Default)]
-pub(super) struct FlushGroup {
-    /// One of the threads is flushing.
-    busy: Mutex<bool>,
-    done: Condvar,
 }

@@ -150,11 +150,13 @@ impl LogCore {
                     self.request_flush();
                 }
             }
-            FlushPolicy::Interval(after) => self.request_flush_after(after),
+            FlushPolicy::Interval(after) => {
+                self.durability.request_flush_after(&self.context, after)
+            }
             FlushPolicy::Os => {}
         }
         if config.flush != FlushPolicy::Always {
-            self.close_excess_files();
+            self.context.close_excess_files();
         }
         if self.is_replicated() {
             self.context

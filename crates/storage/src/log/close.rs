@@ -17,19 +17,19 @@ impl LogCore {
         if !self.context.lifecycle().begin_abandon() {
             return;
         }
-        self.withdraw_stream();
+        self.durability.withdraw_stream(&self.offsets);
         let _compacting = self.compacted.lock();
         // Wait for all work on the folder by taking its locks. Work that takes them later sees that the log
         // is closed.
-        let _checkpoint = self.checkpoint.lock();
-        let _flushing = self.durability.flushing.lock();
+        let _checkpoint = self.durability.lock_checkpoint();
+        let _flushing = self.durability.lock_flushing();
         let writer = self.writer.lock();
         writer.active().stop_drains();
         // Another log may have these names soon. A reader that still has this one must not open its files.
         for segment in self.segments.load().iter() {
             segment.abandon();
         }
-        self.leave_journal();
+        self.durability.leave_journal();
         self.context.notifier().wake_all();
         self.context.lifecycle().unlock_dir();
     }
@@ -46,21 +46,21 @@ impl LogCore {
         }
         // Wait for a running compaction, which ends soon because `closed` is set.
         let _compacting = self.compacted.lock();
-        self.withdraw_stream();
+        self.durability.withdraw_stream(&self.offsets);
         let result = match self.context.offline_reason() {
             Some(_) => Ok(()),
             None => self.close_in_order(),
         };
         // After an error the journal has the acknowledged records, and another log may open the folder.
         self.writer.lock().active().stop_drains();
-        self.leave_journal();
+        self.durability.leave_journal();
         self.context.notifier().wake_all();
         self.context.lifecycle().unlock_dir();
         result
     }
 
     fn close_in_order(&self) -> Result<()> {
-        if self.first_flush.is_pending() && self.log_end_offset() == 0 {
+        if self.durability.is_first_flush_pending() && self.log_end_offset() == 0 {
             // Nothing was ever written or flushed. The next open creates such a log again if it is missing.
             return Ok(());
         }

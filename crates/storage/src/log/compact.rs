@@ -188,7 +188,7 @@ impl LogCore {
         if range.dirty_bytes == 0 {
             return Ok(None);
         }
-        if self.checkpoint.lock().segment < range.end {
+        if self.durability.lock_checkpoint().segment < range.end {
             // Move the recovery point behind the segments first: recovery must not scan a segment that is
             // being replaced.
             self.checkpoint()?;
@@ -388,7 +388,7 @@ impl LogCore {
         written: Written,
         aborted: &[AbortedTransaction],
     ) -> Result<bool> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         let swap = Swap {
             base: old[0].segment.base_offset(),
@@ -409,7 +409,8 @@ impl LogCore {
                 clean: false,
                 ..*checkpoint
             };
-            self.write_checkpoint(&mut checkpoint, next)?;
+            self.durability
+                .write_checkpoint(&self.context, &mut checkpoint, next)?;
             self.compacted.publish_holes(&next);
         }
         // Open everything before the first step, so that the swap never fails half way for want of a file
@@ -492,7 +493,7 @@ impl LogCore {
 
     /// Saves how far the log is compacted, in the checkpoint and in memory.
     fn note_compacted(&self, run: &Run<'_>, before: i64) -> Result<(), Stop> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         if self.offsets.truncations() != run.truncations {
             return Err(Stop::Interrupted);
@@ -502,7 +503,8 @@ impl LogCore {
             clean: false,
             ..*checkpoint
         };
-        self.write_checkpoint(&mut checkpoint, next)?;
+        self.durability
+            .write_checkpoint(&self.context, &mut checkpoint, next)?;
         self.compacted.set_compacted_before(before);
         self.segments
             .tidy_manifest(&self.context, &checkpoint, false);

@@ -14,7 +14,7 @@ use arc_swap::{ArcSwap, Guard};
 use super::lifecycle::Lifecycle;
 use super::notifier::{LogEvent, Notifier, Operation};
 use crate::config::{FlushPolicy, LogConfig};
-use crate::disk::{DirLock, Disk};
+use crate::disk::{self, DirLock, Disk};
 use crate::env::LogEnv;
 use crate::error::{Result, StorageError};
 use crate::flush::{Flushable, Work};
@@ -129,6 +129,14 @@ impl LogContext {
     /// Queues a flush that is due after `delay`.
     pub(super) fn submit_flush_after(&self, delay: Duration) {
         self.env.flusher.submit_later(self.log.clone(), delay);
+    }
+
+    /// Has a background thread close some files, if unsynced ones exceed their share of the descriptors.
+    pub(super) fn close_excess_files(&self) {
+        let files = self.disk().kept().map(|kept| &kept.files);
+        if files.is_some_and(disk::KeptOpen::take_has_excess) {
+            self.submit(Work::CloseFiles);
+        }
     }
 
     pub(super) fn offline_reason(&self) -> Option<&str> {

@@ -54,7 +54,7 @@ impl LogCore {
 
     /// Notes durably that offsets before `holes_before` may be missing, and tombstones and markers before `deleted_before`.
     pub(super) fn note_holes(&self, holes_before: i64, deleted_before: i64) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         if holes_before > checkpoint.holes_before {
             // Otherwise recovery would take the lost end of a sealed segment for a gap of compaction.
@@ -66,7 +66,8 @@ impl LogCore {
             clean: false,
             ..*checkpoint
         };
-        self.write_checkpoint(&mut checkpoint, next)?;
+        self.durability
+            .write_checkpoint(&self.context, &mut checkpoint, next)?;
         self.compacted.publish_holes(&next);
         Ok(())
     }

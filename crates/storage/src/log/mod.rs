@@ -47,8 +47,8 @@ mod compact;
 mod compacted;
 mod conditional;
 mod context;
+mod durability;
 mod embedded;
-mod first_flush;
 mod gaps;
 mod holes;
 pub mod integrity;
@@ -80,8 +80,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
-
 pub use acknowledge::Acknowledged;
 pub use append::Appended;
 pub use commit::CommittedAppend;
@@ -102,20 +100,17 @@ pub use writer::Role;
 
 pub(crate) use snapshots::read_snapshot;
 
-use crate::checkpoint::Checkpoint;
 use crate::config::{FlushPolicy, LogConfig};
 use crate::env::LogEnv;
 use crate::error::Result;
 use crate::producer_state::ProducerSummary;
 use compacted::Compacted;
 use context::LogContext;
-use first_flush::FirstFlush;
-use journaled::JournalLink;
+use durability::{Durability, FlushParts};
 use offloaded_range::OffloadedRange;
 use offsets::PublishedOffsets;
 use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
-use sync::Durability;
 use writer::{WriteParts, Writer};
 
 /// An append-only sequence of records with consecutive offsets, in a folder.
@@ -155,7 +150,7 @@ pub struct LogCore {
     segments: Segments,
 
     this: Weak<LogCore>,
-    journal: Option<JournalLink>,
+
     offloaded: OffloadedRange,
 
     offsets: PublishedOffsets,
@@ -166,11 +161,9 @@ pub struct LogCore {
 
     /// Value of `appended_bytes` when retention last ran.
     appended_before: AtomicU64,
-    /// The checkpoint as it was last written.
-    checkpoint: Mutex<Checkpoint>,
 
     snapshots: Snapshots,
-    first_flush: FirstFlush,
+
     /// The tail that recovery removed when this log was opened.
     recovery_cut: Option<Box<Truncation>>,
 }
@@ -354,6 +347,15 @@ impl LogCore {
             segments: &self.segments,
             offsets: &self.offsets,
             compacted: &self.compacted,
+        }
+    }
+
+    fn flush_parts(&self) -> FlushParts<'_> {
+        FlushParts {
+            context: &self.context,
+            segments: &self.segments,
+            offsets: &self.offsets,
+            writer: &self.writer,
         }
     }
 }

@@ -80,7 +80,7 @@ impl LogCore {
     /// # Errors
     /// An I/O error or [`StorageError::Damaged`].
     pub fn overdue(&self, retention: LocalRetention, now_ms: i64) -> Result<Overdue> {
-        let checkpoint = self.checkpoint.lock();
+        let checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         let config = LogConfig {
             retention_ms: retention.ms,
@@ -141,11 +141,11 @@ impl LogCore {
         if end > self.sealed_end() {
             self.roll_if_end(&self.context.config_full(), &self.segments.load_full(), end)?;
         }
-        if self.checkpoint.lock().segment < end {
+        if self.durability.lock_checkpoint().segment < end {
             // Neither a recovery nor the replay of the journal may need the segments.
             self.checkpoint()?;
         }
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         let segments = self.segments.load_full();
         let kept = segments.containing(end.min(checkpoint.segment));
@@ -183,7 +183,7 @@ impl LogCore {
     /// # Errors
     /// An I/O error or [`StorageError::Damaged`].
     pub fn offloaded_prefix(&self) -> Result<Option<OffloadedPrefix>> {
-        let checkpoint = self.checkpoint.lock();
+        let checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         let Some(offloaded) = checkpoint.offloaded else {
             return Ok(None);
@@ -207,7 +207,7 @@ impl LogCore {
     /// [`StorageError::InvalidConfig`] if the prefix is not valid, and as [`Self::reset_to`].
     pub fn reset_after(&self, prefix: &OffloadedPrefix) -> Result<()> {
         let state = prefix.state()?;
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         // An empty log ignores epochs and snapshots behind its end. So the two files count only with the last checkpoint.
         self.reset(prefix.log_start, None, &mut checkpoint)?;

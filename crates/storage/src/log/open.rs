@@ -5,19 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
-
 use super::compacted::Compacted;
 use super::context::LogContext;
-use super::first_flush::FirstFlush;
+use super::durability::Durability;
 use super::integrity::{ReplicaContext, completeness};
-use super::journaled::JournalLink;
 use super::offloaded_range::{self, OffloadedRange};
 use super::offsets::PublishedOffsets;
 use super::report::{RecoveryReport, Truncation, log_report};
 use super::segments::Segments;
 use super::snapshots::{self, Snapshots, snapshot_of};
-use super::sync::Durability;
 use super::writer::{Unstored, Writer, WriterState};
 use super::{Log, LogCore, truncate};
 use crate::checkpoint::{self, Checkpoint, Found};
@@ -133,19 +129,16 @@ impl Log {
 
             appended_before: AtomicU64::new(u64::MAX),
 
-            durability: Durability::default(),
-            checkpoint: Mutex::new(recovered.checkpoint),
+            durability: Durability::new(recovered.checkpoint, history, journal),
             snapshots: Snapshots::new(recovered.snapshots),
             recovery_cut: report.truncation.clone().map(Box::new),
-            first_flush: FirstFlush::new(history),
-            journal: journal.map(JournalLink::new),
 
             this: this.clone(),
         });
         let log = Arc::new(Self { core });
         if log.log_end_offset() > 0 {
             // Recovery synced these records, and readers can see them from now on.
-            log.note_first_flush()?;
+            log.durability.note_first_flush(&log.context)?;
         }
         Ok((log, report))
     }

@@ -36,7 +36,7 @@ impl LogCore {
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] behind the high watermark, or an I/O error.
     pub fn delete_records_before(&self, offset: i64) -> Result<i64> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         // Only now: the folder may have been given up while this waited for the lock.
         self.context.check_open()?;
         let (start, end) = (self.log_start_offset(), self.high_watermark());
@@ -97,7 +97,7 @@ impl LogCore {
         offloaded: &[OffloadedSegment],
         now_ms: i64,
     ) -> Result<RetentionReport> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         // Only now: the folder may have been given up while this waited for the lock.
         self.context.check_open()?;
         let config = self.context.config_full();
@@ -142,7 +142,7 @@ impl LogCore {
             }
             // The recovery point must leave the old segments before they go.
             self.checkpoint()?;
-            checkpoint = self.checkpoint.lock();
+            checkpoint = self.durability.lock_checkpoint();
             self.context.check_open()?;
             if self.offsets.truncations() != truncations {
                 // Young records may have the offsets now of those that were checked.
@@ -166,7 +166,7 @@ impl LogCore {
         self.context.check_open()?;
         let appended = self.appended_bytes();
         let before = self.appended_before.swap(appended, Ordering::Relaxed);
-        let recovery_point = self.checkpoint.lock().recovery_point;
+        let recovery_point = self.durability.lock_checkpoint().recovery_point;
         if recovery_point >= self.log_end_offset() {
             return Ok(true);
         }
@@ -237,7 +237,8 @@ impl LogCore {
             clean: false,
             ..*checkpoint
         };
-        self.write_checkpoint(checkpoint, next)?;
+        self.durability
+            .write_checkpoint(&self.context, checkpoint, next)?;
         self.offloaded.publish(&next);
         // A transaction that began below the log start holds readers back no longer than here.
         self.context

@@ -20,9 +20,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::durability::SHORTAGE_PAUSE;
 use super::notifier::Operation;
 use super::segments::drain;
-use super::sync::SHORTAGE_PAUSE;
 use super::transactions::aborted_of;
 use super::writer::WriterGuard;
 use super::{LogCore, LogEvent, snapshots};
@@ -62,7 +62,7 @@ impl LogCore {
     /// [`StorageError::OffsetOutOfRange`] below the local start, [`StorageError::Damaged`] when what stays
     /// cannot be read, or an I/O error; the log is as it was, unless it went offline.
     pub fn truncate_to(&self, offset: i64) -> Result<i64> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         // Checked under the lock, because the log may have been abandoned while this waited for it.
         self.context.check_open()?;
         let (start, end) = (self.local_start_offset(), self.log_end_offset());
@@ -93,7 +93,7 @@ impl LogCore {
     /// [`StorageError::OffsetOutOfRange`] for a negative offset, or an I/O error; the log is as it was,
     /// unless it went offline.
     pub fn reset_to(&self, offset: i64) -> Result<()> {
-        let mut checkpoint = self.checkpoint.lock();
+        let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
         if offset < 0 {
             return Err(StorageError::OffsetOutOfRange {
@@ -129,8 +129,8 @@ impl LogCore {
             target.inspect_err(|error| self.context.report_failure(Operation::Read, error))?;
         let end = target.end;
         // A flush from here on could acknowledge records that are about to be removed.
-        let _flushing = self.durability.flushing.lock();
-        self.withdraw_stream();
+        let _flushing = self.durability.lock_flushing();
+        self.durability.withdraw_stream(&self.offsets);
         self.context.check_online()?;
         self.store_kept_part(&target, checkpoint)?;
         let snapshot = self.store_snapshot(&target)?;
@@ -149,8 +149,9 @@ impl LogCore {
             has_manifest: true,
             offloaded: checkpoint.offloaded,
         };
-        let stream = self.stored_stream();
-        self.write_checkpoint(checkpoint, decided)?;
+        let stream = self.durability.stored_stream();
+        self.durability
+            .write_checkpoint(&self.context, checkpoint, decided)?;
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();
         self.publish_target(&mut writer, target);
@@ -163,7 +164,8 @@ impl LogCore {
         }
         self.finish_truncation(checkpoint, &before)?;
         if is_planted(JournalFault::IdKeptAfterTruncation) {
-            self.store_checkpoint(checkpoint, *checkpoint, stream)?;
+            self.durability
+                .store_checkpoint(&self.context, checkpoint, *checkpoint, stream)?;
         }
         Ok(end)
     }
@@ -263,8 +265,8 @@ impl LogCore {
         checkpoint: &mut Checkpoint,
     ) -> Result<()> {
         let (offloaded, state) = earlier.unzip();
-        let _flushing = self.durability.flushing.lock();
-        self.withdraw_stream();
+        let _flushing = self.durability.lock_flushing();
+        self.durability.withdraw_stream(&self.offsets);
         self.context.check_online()?;
         let decided = Checkpoint {
             recovery_point: offset,
@@ -276,7 +278,8 @@ impl LogCore {
             has_manifest: true,
             ..Checkpoint::default()
         };
-        self.write_checkpoint(checkpoint, decided)?;
+        self.durability
+            .write_checkpoint(&self.context, checkpoint, decided)?;
         self.segments.clear_manifest();
         let mut writer = self.writer.lock();
         let before = self.segments.load_full();

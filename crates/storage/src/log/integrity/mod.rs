@@ -45,7 +45,7 @@ pub fn segment_of(error: &StorageError) -> Option<i64> {
 /// # Errors
 /// An I/O error, including too little free space.
 pub fn save_tail(log: &LogCore, offset: i64, reason: &str) -> Result<PathBuf> {
-    let _unchanged = log.checkpoint.lock();
+    let _unchanged = log.durability.lock_checkpoint();
     let (segments, mut cuts) = (log.segments.load(), Vec::new());
     for segment in segments.iter_from(segments.containing(offset)) {
         if let Some(frame) = segment.find(offset.max(segment.base_offset()))? {

@@ -215,7 +215,7 @@ impl SegmentRepair {
         let Some((log, segment, truncations)) = &self.open else {
             return rename().and_then(|()| sync_dir());
         };
-        let _unchanged = log.checkpoint.lock();
+        let _unchanged = log.durability.lock_checkpoint();
         log.context.check_open()?;
         if !log.segments.contains(segment) || log.offsets.truncations() != *truncations {
             return Ok(());

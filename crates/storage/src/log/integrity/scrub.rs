@@ -82,7 +82,7 @@ impl Scrub {
             return Ok(result);
         }
         // Retention, compaction or a truncation may have changed the file during the read. This lock excludes them.
-        let _unchanged = log.checkpoint.lock();
+        let _unchanged = log.durability.lock_checkpoint();
         self.offsets = offsets;
         self.try_step(log)
     }

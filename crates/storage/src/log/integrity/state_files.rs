@@ -26,10 +26,10 @@ fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
     let (disk, dir) = (log.context.disk(), log.context.dir());
     let mut repaired = Vec::new();
     // Until the first flush, the files are not durable, and recovery does not need them.
-    if log.first_flush.is_pending() {
+    if log.durability.is_first_flush_pending() {
         return Ok(repaired);
     }
-    let current = log.checkpoint.lock();
+    let current = log.durability.lock_checkpoint();
     log.context.check_open()?;
     log.context.check_online()?;
 
@@ -37,7 +37,7 @@ fn repair(log: &LogCore) -> Result<Vec<PathBuf>> {
     if is_damaged(disk, &path, || {
         Ok(checkpoint::read(disk, dir)?.whole().is_some())
     })? {
-        let stream = log.stored_stream().map(|it| it.id);
+        let stream = log.durability.stored_stream().map(|it| it.id);
         checkpoint::write_with_stream(disk, dir, &current, stream)?;
         repaired.push(path);
     }

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::LogCore;
 use crate::checkpoint;
 use crate::error::Result;
 use crate::history::{History, NoteFirstFlush};
+use crate::log::context::LogContext;
 
 /// Whether the owner has noted the first flush.
 #[derive(Default)]
@@ -34,21 +34,19 @@ impl FirstFlush {
     pub(super) fn is_pending(&self) -> bool {
         self.is_pending.load(Ordering::Acquire)
     }
-}
 
-impl LogCore {
     /// Asks the owner to note the first flush, unless it already has. The checkpoint and the folder are synced
     /// first, because they were created without a sync.
-    pub(super) fn note_first_flush(&self) -> Result<()> {
-        if !self.first_flush.is_pending() {
+    pub(super) fn note(&self, context: &LogContext) -> Result<()> {
+        if !self.is_pending() {
             return Ok(());
         }
-        let mut pending = self.first_flush.note.lock();
+        let mut pending = self.note.lock();
         let Some(note) = &*pending else { return Ok(()) };
-        checkpoint::sync_first(self.context.disk(), self.context.dir())?;
+        checkpoint::sync_first(context.disk(), context.dir())?;
         note()?;
         *pending = None;
-        self.first_flush.is_pending.store(false, Ordering::Release);
+        self.is_pending.store(false, Ordering::Release);
         Ok(())
     }
 }
