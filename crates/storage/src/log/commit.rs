@@ -47,7 +47,9 @@ impl LogCore {
         } else {
             let truncations = ends.truncations();
             drop(ends);
-            let position = self.retry_if_replaced(|segments| position_at(segments, offset))?;
+            let position = self
+                .reader()
+                .retry_if_replaced(|segments| position_at(segments, offset))?;
             ends = self.offsets.lock();
             // After a truncation the position may be another record's; the next report comes soon.
             if ends.truncations() == truncations {

@@ -7,7 +7,6 @@
 //! recovery point's are replaced, so recovery never scans a segment that is being replaced.
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +15,8 @@ use crate::checkpoint::Checkpoint;
 use crate::compaction::swap::{self, Swap};
 use crate::compaction::{
     Bounds, Cleanable, CompactionEnd, CompactionMeter, CompactionOptions, CompactionReport,
-    CompactionTimes, Discard, GroupLimits, Input, LastOfProducer, OffsetMap, Pass, Rules,
-    SegmentView, Transactions, Written, cleanable,
+    CompactionTimes, Discard, GroupLimits, Input, OffsetMap, Pass, Rules, SegmentView,
+    Transactions, Written, cleanable,
 };
 use crate::config::LogConfig;
 use crate::disk;
@@ -28,8 +27,9 @@ use crate::segment::{NO_TIMESTAMP, Segment};
 /// How often a run that is throttled checks whether it has to stop.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The settings and the range of a run.
+/// One compaction run: its log, settings and range.
 struct Run<'a> {
+    log: &'a LogCore,
     config: Arc<LogConfig>,
     options: &'a CompactionOptions,
     range: Cleanable,
@@ -162,10 +162,11 @@ impl LogCore {
             compacted_before: self.compacted_before(),
             ..CompactionReport::default()
         };
-        let Some((run, inputs)) = self.prepare(times, options, meter.keeps_tombstones())? else {
+        let Some((run, inputs)) = Run::prepare(self, times, options, meter.keeps_tombstones())?
+        else {
             return Ok(report);
         };
-        match self.run(&run, inputs, meter, &mut report) {
+        match run.execute(inputs, meter, &mut report) {
             Ok(()) => Ok(report),
             Err(Stop::Interrupted) => {
                 report.end = CompactionEnd::Interrupted;
@@ -174,26 +175,28 @@ impl LogCore {
             Err(Stop::Failed(error)) => self.context.offline_on_failed_sync(Err(error)),
         }
     }
+}
 
+impl<'a> Run<'a> {
     /// Decides on the range of a run and its segments; `None` when there is nothing to do.
-    fn prepare<'a>(
-        &self,
+    fn prepare(
+        log: &'a LogCore,
         times: CompactionTimes,
         options: &'a CompactionOptions,
         keeps_tombstones: bool,
-    ) -> Result<Option<(Run<'a>, Vec<Input>)>> {
-        let truncations = self.offsets.truncations();
-        let config = self.context.config_full();
-        let range = self.cleanable(times.now_ms)?;
+    ) -> Result<Option<(Self, Vec<Input>)>> {
+        let truncations = log.offsets.truncations();
+        let config = log.context.config_full();
+        let range = log.cleanable(times.now_ms)?;
         if range.dirty_bytes == 0 {
             return Ok(None);
         }
-        if self.durability.lock_checkpoint().segment < range.end {
+        if log.durability.lock_checkpoint().segment < range.end {
             // Move the recovery point behind the segments first: recovery must not scan a segment that is
             // being replaced.
-            self.checkpoint()?;
+            log.checkpoint()?;
         }
-        let segments = self.segments.load();
+        let segments = log.segments.load();
         let inputs: Vec<_> = segments
             .iter()
             .zip(segments.iter().skip(1))
@@ -207,7 +210,8 @@ impl LogCore {
         if inputs.is_empty() {
             return Ok(None);
         }
-        let run = Run {
+        let run = Self {
+            log,
             config,
             options,
             range,
@@ -219,23 +223,22 @@ impl LogCore {
         Ok(Some((run, inputs)))
     }
 
-    fn run(
+    fn execute(
         &self,
-        run: &Run<'_>,
         inputs: Vec<Input>,
         meter: &dyn CompactionMeter,
         report: &mut CompactionReport,
     ) -> Result<(), Stop> {
         let stopped = Cell::new(false);
-        let go_on = |bytes| self.go_on(meter, bytes, &stopped);
+        let go_on = |bytes| self.throttle(meter, bytes, &stopped);
         let pass = Pass {
-            disk: &self.context.env().disk,
-            dir: self.context.dir(),
-            index_interval_bytes: run.config.index_interval_bytes,
+            disk: &self.log.context.env().disk,
+            dir: self.log.context.dir(),
+            index_interval_bytes: self.config.index_interval_bytes,
             go_on: &go_on,
             reads_ahead: Cell::new(false),
         };
-        let done = self.run_pass(run, inputs, &pass, report);
+        let done = self.run_pass(inputs, &pass, report);
         match done {
             Err(Stop::Failed(_)) if stopped.get() => Err(Stop::Interrupted),
             done => done,
@@ -244,60 +247,53 @@ impl LogCore {
 
     fn run_pass(
         &self,
-        run: &Run<'_>,
         mut inputs: Vec<Input>,
         pass: &Pass<'_>,
         report: &mut CompactionReport,
     ) -> Result<(), Stop> {
-        let filled = self.fill_map(run, &inputs, pass, report);
-        let (map, mapped_end) = filled.map_err(|error| self.blame(run, &inputs, error))?;
-        let producers = self.last_of_producers();
-        let epoch_starts = self.writer.lock().epochs().later_starts();
+        let filled = self.fill_map(&inputs, pass, report);
+        let (map, mapped_end) = filled.map_err(|error| self.blame(&inputs, error))?;
+        // Compaction keeps the last batch of each producer, even without records, so that sequence numbers survive when producer
+        // state is rebuilt from the log.
+        let producers = self.log.writer.lock().producers().last_of_each();
+        let epoch_starts = self.log.writer.lock().epochs().later_starts();
         let rules = Rules {
             map: &map,
-            mapped: run.range.first_dirty..mapped_end,
-            end: run.range.end,
-            times: run.times,
+            mapped: self.range.first_dirty..mapped_end,
+            end: self.range.end,
+            times: self.times,
             // No run removes offloaded records, so the tombstones and markers that end them stay.
-            keeps_tombstones: run.keeps_tombstones || self.has_offloaded(),
-            delete_retention_ms: run.config.delete_retention_ms,
+            keeps_tombstones: self.keeps_tombstones || self.log.has_offloaded(),
+            delete_retention_ms: self.config.delete_retention_ms,
             producers: &producers,
             epoch_starts: &epoch_starts,
-            deleted_before: &run.deleted_before,
+            deleted_before: &self.deleted_before,
         };
         let reached = inputs.partition_point(|input| input.segment.base_offset() < mapped_end);
         inputs.truncate(reached);
         let limits = GroupLimits {
-            max_bytes: run.config.segment_bytes,
-            max_index_bytes: u64::from(run.config.max_index_bytes),
+            max_bytes: self.config.segment_bytes,
+            max_index_bytes: u64::from(self.config.max_index_bytes),
         };
-        let aborted = self.aborted_transactions(0, run.range.end)?;
+        let aborted = self.log.aborted_transactions(0, self.range.end)?;
         let mut transactions = Transactions::new(aborted);
-        let mut discard = Discard::new(self.context.threads());
+        let mut discard = Discard::new(self.log.context.threads());
         let mut old = Vec::new();
         while let Some(first) = inputs.first() {
             // Delete replaced segments along the way: space comes back early, and one large delete at the
             // end would slow other I/O.
             discard.free(std::mem::take(&mut old), pass.go_on)?;
             // Retention may have deleted the oldest segments meanwhile.
-            let count = if self.segments.contains(&first.segment) {
-                self.replace_group(
-                    run,
-                    pass,
-                    &rules,
-                    &inputs,
-                    limits,
-                    &mut transactions,
-                    report,
-                )?
+            let count = if self.log.segments.contains(&first.segment) {
+                self.replace_group(pass, &rules, &inputs, limits, &mut transactions, report)?
             } else {
                 1
             };
             old.extend(inputs.drain(..count).map(|input| input.segment));
         }
-        self.note_compacted(run, mapped_end)?;
+        self.note_compacted(mapped_end)?;
         report.compacted_before = mapped_end;
-        report.end = if mapped_end < run.range.end {
+        report.end = if mapped_end < self.range.end {
             CompactionEnd::MapFull
         } else {
             CompactionEnd::Complete
@@ -309,12 +305,11 @@ impl LogCore {
 
     fn fill_map(
         &self,
-        run: &Run<'_>,
         inputs: &[Input],
         pass: &Pass<'_>,
         report: &mut CompactionReport,
     ) -> Result<(OffsetMap, i64)> {
-        let (range, options) = (run.range, run.options);
+        let (range, options) = (self.range, self.options);
         // There is at most one key per offset.
         let most_keys = range.end.saturating_sub(range.first_dirty).max(0);
         let mut map = OffsetMap::new(
@@ -323,7 +318,9 @@ impl LogCore {
             most_keys.cast_unsigned(),
             options.hash_key,
         );
-        let aborted = self.aborted_transactions(range.first_dirty, range.end)?;
+        let aborted = self
+            .log
+            .aborted_transactions(range.first_dirty, range.end)?;
         let transactions = Transactions::new(aborted);
         let mapped_end = pass.fill(&mut map, inputs, range.first_dirty, transactions, report)?;
         if mapped_end <= range.first_dirty {
@@ -340,10 +337,8 @@ impl LogCore {
 
     /// Rewrites the first of `inputs`, with the following ones if all fit into one segment, and replaces
     /// them by the result. Returns how many were replaced.
-    #[allow(clippy::too_many_arguments)]
     fn replace_group(
         &self,
-        run: &Run<'_>,
         pass: &Pass<'_>,
         rules: &Rules<'_>,
         inputs: &[Input],
@@ -354,12 +349,16 @@ impl LogCore {
         let base = inputs[0].segment.base_offset();
         let remove_unfinished = || {
             // Frees the space now. If that fails, the next open removes the file.
-            let _ = self.context.disk().remove_file(&pass.cleaned_path(base));
+            let _ = self
+                .log
+                .context
+                .disk()
+                .remove_file(&pass.cleaned_path(base));
         };
         let rewritten = pass.rewrite(inputs, limits, rules, transactions, report);
         let rewritten = rewritten.map_err(|error| {
             remove_unfinished();
-            self.blame(run, inputs, error)
+            self.blame(inputs, error)
         })?;
         let group = &inputs[..rewritten.count];
         let aborted = transactions.take_ended();
@@ -367,7 +366,7 @@ impl LogCore {
         let mut after = before;
         if let Some(written) = rewritten.written {
             after = written.size;
-            if !self.swap_in(run, group, written, &aborted)? {
+            if !self.swap_in(group, written, &aborted)? {
                 remove_unfinished();
                 return Err(Stop::Interrupted);
             }
@@ -383,52 +382,52 @@ impl LogCore {
     /// second and the third step. False when the log was truncated or trimmed meanwhile.
     fn swap_in(
         &self,
-        run: &Run<'_>,
         old: &[Input],
         written: Written,
         aborted: &[AbortedTransaction],
     ) -> Result<bool> {
-        let mut checkpoint = self.durability.lock_checkpoint();
-        self.context.check_open()?;
+        let mut checkpoint = self.log.durability.lock_checkpoint();
+        self.log.context.check_open()?;
         let swap = Swap {
             base: old[0].segment.base_offset(),
             end: old[old.len() - 1].end,
         };
-        let deleted_before = run.deleted_before.get();
+        let deleted_before = self.deleted_before.get();
         // Records were offloaded during the run, and may need its tombstones.
-        let is_outdated = deleted_before > 0 && self.has_offloaded();
-        if checkpoint.segment < swap.end || is_outdated || !self.is_undisturbed(run, old) {
+        let is_outdated = deleted_before > 0 && self.log.has_offloaded();
+        if checkpoint.segment < swap.end || is_outdated || !self.is_undisturbed(old) {
             return Ok(false);
         }
-        if checkpoint.holes_before < run.range.end || checkpoint.deleted_before < deleted_before {
+        if checkpoint.holes_before < self.range.end || checkpoint.deleted_before < deleted_before {
             // Note the gaps before there are any. If the policy changes later, they would otherwise be
             // taken for damage.
             let next = Checkpoint {
-                holes_before: checkpoint.holes_before.max(run.range.end),
+                holes_before: checkpoint.holes_before.max(self.range.end),
                 deleted_before: checkpoint.deleted_before.max(deleted_before),
                 clean: false,
                 ..*checkpoint
             };
-            self.durability
-                .write_checkpoint(&self.context, &mut checkpoint, next)?;
-            self.compacted.publish_holes(&next);
+            self.log
+                .durability
+                .write_checkpoint(&self.log.context, &mut checkpoint, next)?;
+            self.log.compacted.publish_holes(&next);
         }
         // Open everything before the first step, so that the swap never fails half way for want of a file
         // descriptor.
-        let (disk, dir) = (self.context.disk(), self.context.dir());
+        let (disk, dir) = (self.log.context.disk(), self.log.context.dir());
         let folder = disk::open_dir(disk, dir)?;
-        let mut manifest = self.segments.lock_manifest();
+        let mut manifest = self.log.segments.lock_manifest();
         let manifest = manifest.open(disk, dir, || {
-            self.segments.sealed_before(checkpoint.segment)
+            self.log.segments.sealed_before(checkpoint.segment)
         })?;
         let path = old[0].segment.path().to_path_buf();
         let new = Segment::replacing(
-            &self.context.env().disk,
+            &self.log.context.env().disk,
             path,
             written.index,
             written.file,
             written.size,
-            run.config.index_interval_bytes,
+            self.config.index_interval_bytes,
         );
         let new = Arc::new(new.with_holes_before(swap.end));
         new.set_aborted(aborted);
@@ -451,7 +450,7 @@ impl LogCore {
         });
         if let Err(error) = finished {
             // File names and segments in memory do not match any more. The next open finishes the swap.
-            self.context.go_offline(&error);
+            self.log.context.go_offline(&error);
             return Err(error);
         }
         new.unpin();
@@ -466,25 +465,27 @@ impl LogCore {
 
     fn publish_in_place(&self, old: &[Input], new: Arc<Segment>, removes_tombstones: bool) {
         // The lock keeps a roll from adding a segment that the new list would omit.
-        let _writer = self.writer.lock();
-        self.compacted.count_replacement(removes_tombstones, || {
-            self.segments.replace_compacted(old.len(), new)
-        });
+        let _writer = self.log.writer.lock();
+        self.log
+            .compacted
+            .count_replacement(removes_tombstones, || {
+                self.log.segments.replace_compacted(old.len(), new)
+            });
     }
 
     /// Whether the log was not truncated since the run began and still has these segments.
-    fn is_undisturbed(&self, run: &Run<'_>, inputs: &[Input]) -> bool {
-        self.offsets.truncations() == run.truncations
-            && run.range.end <= self.compacted.limit()
+    fn is_undisturbed(&self, inputs: &[Input]) -> bool {
+        self.log.offsets.truncations() == self.truncations
+            && self.range.end <= self.log.compacted.limit()
             && inputs
                 .iter()
-                .all(|input| self.segments.contains(&input.segment))
+                .all(|input| self.log.segments.contains(&input.segment))
     }
 
     /// Decides what an error means: if the segments were truncated or deleted during the run, it is no
     /// damage, and the run just stops.
-    fn blame(&self, run: &Run<'_>, inputs: &[Input], error: StorageError) -> Stop {
-        if self.context.check_open().is_ok() && !self.is_undisturbed(run, inputs) {
+    fn blame(&self, inputs: &[Input], error: StorageError) -> Stop {
+        if self.log.context.check_open().is_ok() && !self.is_undisturbed(inputs) {
             Stop::Interrupted
         } else {
             Stop::Failed(error)
@@ -492,10 +493,10 @@ impl LogCore {
     }
 
     /// Saves how far the log is compacted, in the checkpoint and in memory.
-    fn note_compacted(&self, run: &Run<'_>, before: i64) -> Result<(), Stop> {
-        let mut checkpoint = self.durability.lock_checkpoint();
-        self.context.check_open()?;
-        if self.offsets.truncations() != run.truncations {
+    fn note_compacted(&self, before: i64) -> Result<(), Stop> {
+        let mut checkpoint = self.log.durability.lock_checkpoint();
+        self.log.context.check_open()?;
+        if self.log.offsets.truncations() != self.truncations {
             return Err(Stop::Interrupted);
         }
         let next = Checkpoint {
@@ -503,44 +504,45 @@ impl LogCore {
             clean: false,
             ..*checkpoint
         };
-        self.durability
-            .write_checkpoint(&self.context, &mut checkpoint, next)?;
-        self.compacted.set_compacted_before(before);
-        self.segments
-            .tidy_manifest(&self.context, &checkpoint, false);
+        self.log
+            .durability
+            .write_checkpoint(&self.log.context, &mut checkpoint, next)?;
+        self.log.compacted.set_compacted_before(before);
+        self.log
+            .segments
+            .tidy_manifest(&self.log.context, &checkpoint, false);
         Ok(())
     }
 
     /// Called by the pass after each read or write of `bytes`: waits as long as the throttle demands, and fails
     /// when the run has to stop. Returns whether the pass may read ahead.
-    fn go_on(&self, meter: &dyn CompactionMeter, bytes: u64, stopped: &Cell<bool>) -> Result<bool> {
+    fn throttle(
+        &self,
+        meter: &dyn CompactionMeter,
+        bytes: u64,
+        stopped: &Cell<bool>,
+    ) -> Result<bool> {
         let mut wait = if bytes > 0 {
             meter.spent(bytes)
         } else {
             Duration::ZERO
         };
         loop {
-            self.context.check_open()?;
+            self.log.context.check_open()?;
             if meter.is_stopped() {
                 stopped.set(true);
                 return Err(StorageError::Closed {
-                    dir: self.context.dir().to_path_buf(),
+                    dir: self.log.context.dir().to_path_buf(),
                 });
             }
             if wait.is_zero() {
                 return Ok(meter.reads_ahead());
             }
-            if !self.context.threads().sleep(wait.min(PAUSE)) {
+            if !self.log.context.threads().sleep(wait.min(PAUSE)) {
                 return Ok(meter.reads_ahead());
             }
             // The throttle may have changed meanwhile.
             wait = meter.spent(0);
         }
-    }
-
-    /// The last batch of each producer. Compaction keeps it, even without records, so that sequence numbers
-    /// survive when producer state is rebuilt from the log.
-    fn last_of_producers(&self) -> HashMap<i64, LastOfProducer> {
-        self.writer.lock().producers().last_of_each()
     }
 }

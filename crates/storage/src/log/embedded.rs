@@ -1,12 +1,10 @@
 //! Appending records one by one or in batches, for programs that embed the log.
 
-use std::sync::Arc;
-
 use bytes::{Bytes, BytesMut};
 
 use super::outgoing::Outgoing;
 use super::{AppendMode, Appended, LogCore};
-use crate::config::Format;
+use crate::config::{Format, LogConfig};
 use crate::error::Result;
 use crate::record::{BatchBuilder, Header, RecordError, TimestampType, v1};
 
@@ -63,7 +61,7 @@ impl LogCore {
         let config = self.context.config();
         let now_ms = self.context.now_ms();
         let frames = match config.format {
-            Format::V2 => vec![self.encode_batch(records, now_ms)?],
+            Format::V2 => vec![encode_batch(records, now_ms, &self.context.config())?],
             Format::V1 => encode_messages(records, now_ms, &config)?,
         };
         let log_append_time =
@@ -78,30 +76,29 @@ impl LogCore {
             |_| Ok(()),
         )
     }
+}
 
-    fn encode_batch(&self, records: &[NewRecord<'_>], now_ms: i64) -> Result<Outgoing> {
-        let config = self.context.config();
-        let mut builder = BatchBuilder::new().compression(config.compression, None);
-        for record in records {
-            builder.push(
-                record.timestamp_ms.unwrap_or(now_ms),
-                record.key,
-                record.value,
-                record.headers,
-            )?;
-        }
-        let frames = super::outgoing::split_batches(builder.build()?)?;
-        Ok(frames
-            .into_iter()
-            .next()
-            .unwrap_or_else(|| unreachable!("a built batch is one batch")))
+fn encode_batch(records: &[NewRecord<'_>], now_ms: i64, config: &LogConfig) -> Result<Outgoing> {
+    let mut builder = BatchBuilder::new().compression(config.compression, None);
+    for record in records {
+        builder.push(
+            record.timestamp_ms.unwrap_or(now_ms),
+            record.key,
+            record.value,
+            record.headers,
+        )?;
     }
+    let frames = super::outgoing::split_batches(builder.build()?)?;
+    Ok(frames
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| unreachable!("a built batch is one batch")))
 }
 
 fn encode_messages(
     records: &[NewRecord<'_>],
     now_ms: i64,
-    config: &Arc<crate::LogConfig>,
+    config: &LogConfig,
 ) -> Result<Vec<Outgoing>> {
     if records.is_empty() {
         return Err(RecordError::NotAllowed("it has no record".into()).into());

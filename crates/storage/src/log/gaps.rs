@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::LogCore;
+use super::read::Reader;
 use crate::error::Result;
 
 /// Distance between two probes. A gap of twice this length is always found, and a shorter range than this is never a gap.
@@ -20,28 +21,31 @@ impl LogCore {
     /// # Errors
     /// As [`Self::read_range`].
     pub fn offsets_in_gaps(&self, from: i64) -> Result<i64> {
+        let reader = self.reader();
         let end = self.high_watermark();
         let (mut probe, mut searched_until, mut sum) = (from, from, 0);
         for _ in 0..MAX_PROBES {
             if end.saturating_sub(probe) < PROBE_DISTANCE {
                 break;
             }
-            let empty = self.empty_range(probe, end)?;
+            let empty = reader.empty_range(probe, end)?;
             if empty.end - probe < PROBE_DISTANCE {
                 probe += PROBE_DISTANCE;
                 continue;
             }
-            sum += empty.end - self.start_of_gap(&empty, searched_until, end)?;
+            sum += empty.end - reader.start_of_gap(&empty, searched_until, end)?;
             (probe, searched_until) = (empty.end, empty.end);
         }
         Ok(sum)
     }
+}
 
+impl Reader<'_> {
     /// The offsets without a record from `offset` on. The range starts earlier if `offset` is inside an empty batch.
     fn empty_range(&self, offset: i64, end: i64) -> Result<Range<i64>> {
         let mut empty = offset..offset;
         while empty.end < end {
-            self.offloaded.check_range(&self.offsets, empty.end)?;
+            self.offloaded.check_range(self.offsets, empty.end)?;
             let frame = self.retry_if_replaced(|segments| {
                 Ok(self.frame_at(segments, empty.end)?.map(|(_, frame)| frame))
             })?;

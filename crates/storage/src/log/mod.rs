@@ -109,6 +109,7 @@ use context::LogContext;
 use durability::{Durability, FlushParts};
 use offloaded_range::OffloadedRange;
 use offsets::PublishedOffsets;
+use read::Reader;
 use segments::{Segments, drain_for_append};
 use snapshots::Snapshots;
 use writer::{WriteParts, Writer};
@@ -339,6 +340,16 @@ impl LogCore {
     /// When the producer wrote last that [`Self::expire_producers`] will forget next (Unix ms).
     pub fn oldest_producer_ms(&self) -> Option<i64> {
         self.writer.lock().producers().idle_since_ms()
+    }
+
+    fn reader(&self) -> Reader<'_> {
+        Reader {
+            context: &self.context,
+            segments: &self.segments,
+            offsets: &self.offsets,
+            offloaded: &self.offloaded,
+            compacted: &self.compacted,
+        }
     }
 
     fn write_parts(&self) -> WriteParts<'_> {

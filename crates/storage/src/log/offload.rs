@@ -7,16 +7,15 @@
 
 use super::offloaded_range::max_ms_in;
 use super::{LogCore, RetentionReport, snapshots};
-use crate::checkpoint::{Checkpoint, Offloaded};
+use crate::checkpoint::Offloaded;
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::disk::replace_file_named;
 use crate::error::{Result, StorageError};
 use crate::leader_epoch::LeaderEpochs;
-use crate::position::LogPosition;
 use crate::producer_state::{self, Snapshot};
 use crate::replay::Replay;
 use crate::retention::local_age_from_ms;
-use crate::segment::{Segment, SegmentList};
+use crate::segment::Segment;
 
 /// The limits for the records on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -163,7 +162,9 @@ impl LogCore {
             max_timestamp_ms = max_timestamp_ms.max(segment.max_timestamp()?.timestamp_ms);
         }
         if !self.snapshots.has(local_start) {
-            let snapshot = self.snapshot_at_base(&segments, kept, &checkpoint)?;
+            let snapshot =
+                self.snapshots
+                    .at_segment_base(&self.context, &segments, kept, &checkpoint)?;
             self.context.offline_on_failed_sync(self.snapshots.store(
                 &self.context,
                 local_start,
@@ -188,7 +189,12 @@ impl LogCore {
         let Some(offloaded) = checkpoint.offloaded else {
             return Ok(None);
         };
-        let snapshot = self.snapshot_at_base(&self.segments.load_full(), 0, &checkpoint)?;
+        let snapshot = self.snapshots.at_segment_base(
+            &self.context,
+            &self.segments.load_full(),
+            0,
+            &checkpoint,
+        )?;
         let mut epochs = self.leader_epochs();
         epochs.retain(|(_, offset)| *offset < checkpoint.log_start);
         Ok(Some(OffloadedPrefix {
@@ -230,31 +236,6 @@ impl LogCore {
         )?;
         self.snapshots.note(prefix.local_start);
         Ok(())
-    }
-
-    /// The producers at the base offset of a segment.
-    fn snapshot_at_base(
-        &self,
-        segments: &SegmentList,
-        at: usize,
-        checkpoint: &Checkpoint,
-    ) -> Result<Snapshot> {
-        let base_offset = segments[at].base_offset();
-        let base = LogPosition {
-            offset: base_offset,
-            segment: base_offset,
-            position: 0,
-        };
-        Ok(Snapshot {
-            states: self.snapshots.producers_before(
-                &self.context,
-                segments,
-                at,
-                base,
-                checkpoint,
-            )?,
-            ..Snapshot::default()
-        })
     }
 }
 

@@ -8,9 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::LogCore;
+use super::compacted::Compacted;
+use super::context::LogContext;
 use super::integrity::sound_prefix_len;
 use super::notifier::Operation;
-use super::offsets::{BatchPlace, LogEnds};
+use super::offloaded_range::OffloadedRange;
+use super::offsets::{BatchPlace, LogEnds, PublishedOffsets};
+use super::segments::Segments;
 use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
@@ -151,9 +155,132 @@ impl LogCore {
     /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, [`RecordError::Offloaded`]
     /// between the log start and the local start, an I/O error, or [`StorageError::Damaged`].
     pub fn read_range(&self, from: i64, max_bytes: usize, limit: ReadLimit) -> Result<LogSlice> {
-        self.retry_if_replaced(|segments| self.range_in(segments, from, max_bytes, limit))
+        let reader = self.reader();
+        reader.retry_if_replaced(|segments| reader.range_in(segments, from, max_bytes, limit))
     }
 
+    /// The size of the log from the batch with this offset to its end, in bytes.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn size_from(&self, offset: i64) -> Result<u64> {
+        let reader = self.reader();
+        reader.retry_if_replaced(|segments| {
+            let before = reader.bytes_before(segments, offset)?;
+            Ok(before.map_or(0, |before| segments.bytes().saturating_sub(before)))
+        })
+    }
+
+    /// The size of the log from the batch with the offset `from` up to the batch with the offset `to`, in bytes.
+    ///
+    /// # Errors
+    /// As [`Self::size_from`].
+    pub fn size_between(&self, from: i64, to: i64) -> Result<u64> {
+        let reader = self.reader();
+        reader.retry_if_replaced(|segments| {
+            // An append publishes its bytes before its offsets.
+            let total = {
+                let _writer = self.writer.lock();
+                segments.bytes()
+            };
+            let start = reader.bytes_before(segments, from)?.unwrap_or(total);
+            let end = reader.bytes_before(segments, to)?.unwrap_or(total);
+            Ok(end.saturating_sub(start))
+        })
+    }
+
+    /// The records from offset `from` up to the current high watermark. The checksum of each batch is
+    /// verified.
+    ///
+    /// # Errors
+    /// [`StorageError::OffsetOutOfRange`]; the iterator's items carry I/O errors and damage.
+    pub fn read(&self, from: i64) -> Result<Records<'_>> {
+        self.offloaded.check_range(&self.offsets, from)?;
+        Ok(Records {
+            log: self,
+            next: from,
+            end: self.high_watermark(),
+            batch: Vec::new().into_iter(),
+            failed: false,
+        })
+    }
+
+    /// The first record on the disk whose timestamp is at least `timestamp_ms` (Unix ms). As in Kafka, the end marker of a transaction
+    /// counts as a record.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn offset_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<TimestampOffset>> {
+        let reader = self.reader();
+        reader.retry_if_replaced(|segments| reader.find_timestamp(segments, timestamp_ms))
+    }
+
+    /// The record at `from`, or the next one, and about when it was written: the largest timestamp of its batch. Reads headers,
+    /// no record. `None` if only the ends of transactions, and what was aborted, are left before the high watermark.
+    ///
+    /// # Errors
+    /// As [`Self::read_range`].
+    pub fn next_record(&self, mut from: i64) -> Result<Option<TimestampOffset>> {
+        let reader = self.reader();
+        let end = self.high_watermark();
+        while from < end {
+            self.offloaded.check_range(&self.offsets, from)?;
+            let found = reader.retry_if_replaced(|segments| {
+                let Some((segment, mut frame)) = reader.frame_at(segments, from)? else {
+                    return Ok(None);
+                };
+                while frame.base_offset < end
+                    && !reader.has_records(&frame)?
+                    && let Some(next) = segment.find_after(&frame)?
+                {
+                    frame = next;
+                }
+                Ok(Some(frame))
+            })?;
+            let Some(frame) = found.filter(|frame| frame.base_offset < end) else {
+                return Ok(None);
+            };
+            if !reader.has_records(&frame)? {
+                from = frame.last_offset + 1;
+                continue;
+            }
+            return Ok(Some(TimestampOffset {
+                timestamp_ms: frame.max_timestamp_ms,
+                offset: from.max(frame.base_offset),
+                leader_epoch: frame.leader_epoch().unwrap_or(-1),
+            }));
+        }
+        Ok(None)
+    }
+
+    /// The first record with the largest timestamp between the local start and the high watermark. As in Kafka, the end
+    /// marker of a transaction counts as a record.
+    ///
+    /// # Errors
+    /// An I/O error or [`StorageError::Damaged`].
+    pub fn max_timestamp(&self) -> Result<Option<TimestampOffset>> {
+        let reader = self.reader();
+        reader.retry_if_replaced(|segments| {
+            let youngest = reader.youngest_readable(segments)?;
+            if youngest <= NO_TIMESTAMP {
+                return Ok(None);
+            }
+            reader.find_timestamp(segments, youngest)
+        })
+    }
+}
+
+/// The parts of a log that a read uses. They exclude the writer, so a read cannot wait for an append.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) context: &'a LogContext,
+    pub(super) segments: &'a Segments,
+    pub(super) offsets: &'a PublishedOffsets,
+    pub(super) offloaded: &'a OffloadedRange,
+    pub(super) compacted: &'a Compacted,
+}
+
+impl Reader<'_> {
     pub(super) fn range_in(
         &self,
         segments: &SegmentList,
@@ -161,7 +288,7 @@ impl LogCore {
         max_bytes: usize,
         limit: ReadLimit,
     ) -> Result<LogSlice> {
-        if from == self.offloaded.check_range(&self.offsets, from)? {
+        if from == self.offloaded.check_range(self.offsets, from)? {
             return Ok(LogSlice::empty(from));
         }
         let active = segments.last();
@@ -204,37 +331,9 @@ impl LogCore {
         }
     }
 
-    /// The size of the log from the batch with this offset to its end, in bytes.
-    ///
-    /// # Errors
-    /// An I/O error or [`StorageError::Damaged`].
-    pub fn size_from(&self, offset: i64) -> Result<u64> {
-        self.retry_if_replaced(|segments| {
-            let before = self.bytes_before(segments, offset)?;
-            Ok(before.map_or(0, |before| segments.bytes().saturating_sub(before)))
-        })
-    }
-
-    /// The size of the log from the batch with the offset `from` up to the batch with the offset `to`, in bytes.
-    ///
-    /// # Errors
-    /// As [`Self::size_from`].
-    pub fn size_between(&self, from: i64, to: i64) -> Result<u64> {
-        self.retry_if_replaced(|segments| {
-            // An append publishes its bytes before its offsets.
-            let total = {
-                let _writer = self.writer.lock();
-                segments.bytes()
-            };
-            let start = self.bytes_before(segments, from)?.unwrap_or(total);
-            let end = self.bytes_before(segments, to)?.unwrap_or(total);
-            Ok(end.saturating_sub(start))
-        })
-    }
-
     /// The size of the segments up to the batch with this offset. `None` at the end of the log.
     fn bytes_before(&self, segments: &SegmentList, offset: i64) -> Result<Option<u64>> {
-        let found = self.frame_at(segments, offset.max(self.local_start_offset()))?;
+        let found = self.frame_at(segments, offset.max(self.offloaded.local_start()))?;
         Ok(found.map(|(segment, frame)| {
             segments.bytes_before(segments.containing(segment.base_offset())) + frame.position
         }))
@@ -275,7 +374,7 @@ impl LogCore {
                 (Some(frame), _) => frame.base_offset,
                 (None, Some(next)) => next.base_offset(),
                 (None, None) => {
-                    let end = self.log_end_offset();
+                    let end = self.offsets.end();
                     if from >= end {
                         return Ok(None);
                     }
@@ -284,7 +383,7 @@ impl LogCore {
                     let position = segment.end_of_frames(from)?;
                     // Or compaction removed the last records that a truncation left. It leaves no zeros.
                     if position == segment.size()
-                        && self.compacted.may_have_holes(&self.context, end - 1)
+                        && self.compacted.may_have_holes(self.context, end - 1)
                     {
                         return Ok(None);
                     }
@@ -312,14 +411,14 @@ impl LogCore {
         frame: Option<&Frame>,
         from: i64,
     ) -> Result<()> {
-        let behind = next.map_or_else(|| self.log_end_offset(), Segment::base_offset);
+        let behind = next.map_or_else(|| self.offsets.end(), Segment::base_offset);
         let found = frame.map_or(behind, |frame| frame.base_offset);
         let position = match frame {
             Some(frame) => frame.position,
             None => segment.end_of_frames(from)?,
         };
         let reason = match frame {
-            _ if !self.compacted.may_have_holes(&self.context, found - 1) => {
+            _ if !self.compacted.may_have_holes(self.context, found - 1) => {
                 format!("offset {from} is missing, {found} follows")
             }
             // The checksum does not cover base offsets. A reader that used this one would continue far beyond the end
@@ -332,31 +431,6 @@ impl LogCore {
             _ => return Ok(()),
         };
         Err(segment.damaged(position, reason))
-    }
-
-    /// The records from offset `from` up to the current high watermark. The checksum of each batch is
-    /// verified.
-    ///
-    /// # Errors
-    /// [`StorageError::OffsetOutOfRange`]; the iterator's items carry I/O errors and damage.
-    pub fn read(&self, from: i64) -> Result<Records<'_>> {
-        self.offloaded.check_range(&self.offsets, from)?;
-        Ok(Records {
-            log: self,
-            next: from,
-            end: self.high_watermark(),
-            batch: Vec::new().into_iter(),
-            failed: false,
-        })
-    }
-
-    /// The first record on the disk whose timestamp is at least `timestamp_ms` (Unix ms). As in Kafka, the end marker of a transaction
-    /// counts as a record.
-    ///
-    /// # Errors
-    /// An I/O error or [`StorageError::Damaged`].
-    pub fn offset_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<TimestampOffset>> {
-        self.retry_if_replaced(|segments| self.find_timestamp(segments, timestamp_ms))
     }
 
     fn is_aborted(&self, batch: &BatchHeader) -> Result<bool> {
@@ -374,50 +448,13 @@ impl LogCore {
         })
     }
 
-    /// The record at `from`, or the next one, and about when it was written: the largest timestamp of its batch. Reads headers,
-    /// no record. `None` if only the ends of transactions, and what was aborted, are left before the high watermark.
-    ///
-    /// # Errors
-    /// As [`Self::read_range`].
-    pub fn next_record(&self, mut from: i64) -> Result<Option<TimestampOffset>> {
-        let end = self.high_watermark();
-        while from < end {
-            self.offloaded.check_range(&self.offsets, from)?;
-            let found = self.retry_if_replaced(|segments| {
-                let Some((segment, mut frame)) = self.frame_at(segments, from)? else {
-                    return Ok(None);
-                };
-                while frame.base_offset < end
-                    && !self.has_records(&frame)?
-                    && let Some(next) = segment.find_after(&frame)?
-                {
-                    frame = next;
-                }
-                Ok(Some(frame))
-            })?;
-            let Some(frame) = found.filter(|frame| frame.base_offset < end) else {
-                return Ok(None);
-            };
-            if !self.has_records(&frame)? {
-                from = frame.last_offset + 1;
-                continue;
-            }
-            return Ok(Some(TimestampOffset {
-                timestamp_ms: frame.max_timestamp_ms,
-                offset: from.max(frame.base_offset),
-                leader_epoch: frame.leader_epoch().unwrap_or(-1),
-            }));
-        }
-        Ok(None)
-    }
-
     fn find_timestamp(
         &self,
         segments: &SegmentList,
         timestamp_ms: i64,
     ) -> Result<Option<TimestampOffset>> {
-        let start = self.local_start_offset();
-        let end = self.high_watermark();
+        let start = self.offloaded.local_start();
+        let end = self.offsets.high_watermark(self.context);
         for segment in segments.iter_from(segments.containing(start)) {
             if segment.max_timestamp()?.timestamp_ms < timestamp_ms {
                 continue;
@@ -439,24 +476,9 @@ impl LogCore {
         Ok(None)
     }
 
-    /// The first record with the largest timestamp between the local start and the high watermark. As in Kafka, the end
-    /// marker of a transaction counts as a record.
-    ///
-    /// # Errors
-    /// An I/O error or [`StorageError::Damaged`].
-    pub fn max_timestamp(&self) -> Result<Option<TimestampOffset>> {
-        self.retry_if_replaced(|segments| {
-            let youngest = self.youngest_readable(segments)?;
-            if youngest <= NO_TIMESTAMP {
-                return Ok(None);
-            }
-            self.find_timestamp(segments, youngest)
-        })
-    }
-
     fn youngest_readable(&self, segments: &SegmentList) -> Result<i64> {
-        let start = self.local_start_offset();
-        let end = self.high_watermark();
+        let start = self.offloaded.local_start();
+        let end = self.offsets.high_watermark(self.context);
         let mut youngest = NO_TIMESTAMP;
         for (segment, next) in segments.pairs_from(segments.containing(start)) {
             let sealed_at = next.map(|next| next.base_offset());
@@ -640,9 +662,10 @@ impl Records<'_> {
     /// end.
     fn refill(&mut self) -> Result<bool> {
         let (log, wanted, end) = (self.log, self.next, self.end);
-        let found = log.retry_if_replaced(|segments| {
+        let reader = log.reader();
+        let found = reader.retry_if_replaced(|segments| {
             log.offloaded.check_range(&log.offsets, wanted)?;
-            let Some((segment, frame)) = log.frame_at(segments, wanted)? else {
+            let Some((segment, frame)) = reader.frame_at(segments, wanted)? else {
                 return Ok(None);
             };
             if frame.base_offset >= end {

@@ -121,6 +121,26 @@ impl Snapshots {
         Ok(producers)
     }
 
+    /// The producers at the base offset of a segment.
+    pub(super) fn at_segment_base(
+        &self,
+        context: &LogContext,
+        segments: &SegmentList,
+        at: usize,
+        checkpoint: &Checkpoint,
+    ) -> Result<Snapshot> {
+        let base_offset = segments[at].base_offset();
+        let base = LogPosition {
+            offset: base_offset,
+            segment: base_offset,
+            position: 0,
+        };
+        Ok(Snapshot {
+            states: self.producers_before(context, segments, at, base, checkpoint)?,
+            ..Snapshot::default()
+        })
+    }
+
     /// The newest readable snapshot at or before `offset`. Snapshots before the first segment do not count:
     /// the records between would be missing.
     fn newest_before(

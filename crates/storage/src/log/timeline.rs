@@ -29,7 +29,7 @@ impl LogCore {
         last: &mut UnpackedTimes,
         should_unpack: impl Fn(u64, u64) -> bool,
     ) -> Result<i64> {
-        self.retry_if_replaced(|segments| {
+        self.reader().retry_if_replaced(|segments| {
             let (start, end) = (self.local_start_offset(), self.high_watermark());
             for (segment, next) in segments.pairs_from(segments.containing(start)) {
                 // The largest timestamp of the last segment would cost as much as the search.

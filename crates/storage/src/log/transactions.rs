@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::outgoing::split_batches;
-use super::read::{LogSlice, ReadLimit, SliceBytes};
+use super::read::{LogSlice, ReadLimit, Reader, SliceBytes};
 use super::{AppendMode, Appended, LogCore};
 use crate::error::{Result, StorageError};
 use crate::index::AbortedTransaction;
@@ -24,9 +24,7 @@ impl LogCore {
     /// The last stable offset: the first offset of the earliest transaction that is open or whose end
     /// marker is not acknowledged, or else the high watermark. Never below the log start.
     pub fn last_stable_offset(&self) -> i64 {
-        self.offsets
-            .last_stable(&self.context)
-            .max(self.log_start_offset())
+        self.reader().last_stable_offset()
     }
 
     /// The aborted transactions that may have records in `from..to`, for the response to a `read_committed`
@@ -36,7 +34,7 @@ impl LogCore {
     /// An I/O error or [`crate::StorageError::Damaged`], when an index must be rebuilt and the log cannot
     /// be read.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTransaction>> {
-        self.retry_if_replaced(|segments| aborted_in(segments, from, to))
+        self.reader().aborted_transactions(from, to)
     }
 
     /// As [`LogCore::read_range`] up to the last stable offset, with the aborted transactions that may have
@@ -45,42 +43,13 @@ impl LogCore {
     /// # Errors
     /// As [`LogCore::read_range`] and [`LogCore::aborted_transactions`].
     pub fn read_committed(&self, from: i64, max_bytes: usize) -> Result<Committed> {
+        let reader = self.reader();
         loop {
-            let read = |segments: &SegmentList| self.committed_in(segments, from, max_bytes);
-            if let Some(committed) = self.retry_if_replaced(read)? {
+            let read = |segments: &SegmentList| reader.committed_in(segments, from, max_bytes);
+            if let Some(committed) = reader.retry_if_replaced(read)? {
                 return Ok(committed);
             }
         }
-    }
-
-    /// `None` when compaction replaced the segment during the read: the new segment no longer lists aborted
-    /// transactions whose records it has not got, but the old one had them.
-    fn committed_in(
-        &self,
-        segments: &SegmentList,
-        from: i64,
-        max_bytes: usize,
-    ) -> Result<Option<Committed>> {
-        let records = self.range_in(segments, from, max_bytes, ReadLimit::Stable)?;
-        // Use the newest segment list: the markers may be in a segment that was created after `segments`
-        // was loaded.
-        let now = self.segments.load();
-        let holding = |list: &SegmentList| list[list.containing(records.base_offset)].clone();
-        if records.is_empty() {
-            let aborted = Vec::new();
-            return Ok(Some(Committed { records, aborted }));
-        }
-        if !Arc::ptr_eq(&holding(segments), &holding(&now)) {
-            return Ok(None);
-        }
-        let mut behind = now.iter_from(now.containing(from));
-        let aborted = if behind.any(|segment| segment.aborted_facts().entries > 0) {
-            let to = end_of(segments, &records)?.unwrap_or_else(|| self.last_stable_offset());
-            aborted_in(&now, from, to)?
-        } else {
-            Vec::new()
-        };
-        Ok(Some(Committed { records, aborted }))
     }
 
     /// Appends the end marker of a producer's transaction, as the leader, without waiting for a flush: see
@@ -195,6 +164,52 @@ impl LogCore {
     /// it, the timestamp of its first batch.
     pub fn oldest_open_transaction_ms(&self) -> Option<i64> {
         self.writer.lock().producers().oldest_open_ms()
+    }
+}
+
+impl Reader<'_> {
+    fn last_stable_offset(&self) -> i64 {
+        self.offsets
+            .last_stable(self.context)
+            .max(self.offloaded.log_start())
+    }
+
+    pub(super) fn aborted_transactions(
+        &self,
+        from: i64,
+        to: i64,
+    ) -> Result<Vec<AbortedTransaction>> {
+        self.retry_if_replaced(|segments| aborted_in(segments, from, to))
+    }
+
+    /// `None` when compaction replaced the segment during the read: the new segment no longer lists aborted
+    /// transactions whose records it has not got, but the old one had them.
+    fn committed_in(
+        &self,
+        segments: &SegmentList,
+        from: i64,
+        max_bytes: usize,
+    ) -> Result<Option<Committed>> {
+        let records = self.range_in(segments, from, max_bytes, ReadLimit::Stable)?;
+        // Use the newest segment list: the markers may be in a segment that was created after `segments`
+        // was loaded.
+        let now = self.segments.load();
+        let holding = |list: &SegmentList| list[list.containing(records.base_offset)].clone();
+        if records.is_empty() {
+            let aborted = Vec::new();
+            return Ok(Some(Committed { records, aborted }));
+        }
+        if !Arc::ptr_eq(&holding(segments), &holding(&now)) {
+            return Ok(None);
+        }
+        let mut behind = now.iter_from(now.containing(from));
+        let aborted = if behind.any(|segment| segment.aborted_facts().entries > 0) {
+            let to = end_of(segments, &records)?.unwrap_or_else(|| self.last_stable_offset());
+            aborted_in(&now, from, to)?
+        } else {
+            Vec::new()
+        };
+        Ok(Some(Committed { records, aborted }))
     }
 }
 

@@ -20,12 +20,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::durability::SHORTAGE_PAUSE;
+use super::context::LogContext;
+use super::durability::{FlushParts, SHORTAGE_PAUSE};
 use super::notifier::Operation;
-use super::segments::drain;
+use super::segments::{Segments, drain};
+use super::snapshots::{self, Snapshots};
 use super::transactions::aborted_of;
 use super::writer::WriterGuard;
-use super::{LogCore, LogEvent, snapshots};
+use super::{LogCore, LogEvent};
 use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
@@ -39,6 +41,7 @@ use crate::segment::{
     IndexBuilder, IndexPace, Segment, SegmentList, log_file_name, parse_base_offset,
     remove_if_there, remove_index_files, remove_segment_files,
 };
+use crate::threads::Threads;
 
 /// How often a decided step is tried again when no file descriptor is free.
 const SHORTAGE_TRIES: usize = 50;
@@ -124,7 +127,13 @@ impl LogCore {
 
     /// The checkpoint's lock is held: nothing else trims, compacts or truncates the log meanwhile.
     fn truncate_at(&self, offset: i64, checkpoint: &mut Checkpoint) -> Result<LogPosition> {
-        let target = self.find_target(offset, checkpoint);
+        let target = TruncationTarget::find(
+            &self.context,
+            &self.segments,
+            &self.snapshots,
+            offset,
+            checkpoint,
+        );
         let target =
             target.inspect_err(|error| self.context.report_failure(Operation::Read, error))?;
         let end = target.end;
@@ -132,8 +141,8 @@ impl LogCore {
         let _flushing = self.durability.lock_flushing();
         self.durability.withdraw_stream(&self.offsets);
         self.context.check_online()?;
-        self.store_kept_part(&target, checkpoint)?;
-        let snapshot = self.store_snapshot(&target)?;
+        target.store_kept_part(self.flush_parts(), checkpoint)?;
+        let snapshot = target.store_snapshot(&self.context, &self.snapshots)?;
         let decided = Checkpoint {
             recovery_point: end.offset,
             segment: end.segment,
@@ -168,77 +177,6 @@ impl LogCore {
                 .store_checkpoint(&self.context, checkpoint, *checkpoint, stream)?;
         }
         Ok(end)
-    }
-
-    /// Finds the new end, and rebuilds producer state up to there, from the newest snapshot on.
-    fn find_target(&self, offset: i64, checkpoint: &Checkpoint) -> Result<TruncationTarget> {
-        let segments = self.segments.load_full();
-        let at = segments.containing(offset);
-        let segment = segments[at].clone();
-        let (offset, position) = match segment.find(offset)? {
-            Some(frame) => (frame.base_offset.min(offset), frame.position),
-            None => (offset, segment.size()),
-        };
-        let end = LogPosition {
-            offset,
-            segment: segment.base_offset(),
-            position,
-        };
-        let mut aborted = aborted_of(&segments, at)?;
-        aborted.retain(|transaction| transaction.last_offset < offset);
-        Ok(TruncationTarget {
-            end,
-            producers: self.snapshots.producers_before(
-                &self.context,
-                &segments,
-                at,
-                end,
-                checkpoint,
-            )?,
-            aborted,
-            index: segment.growing_index_up_to(offset, position)?,
-            segment,
-        })
-    }
-
-    /// Step 1: makes the part that stays durable, with indexes and epochs, or the next open would have to
-    /// rebuild them.
-    fn store_kept_part(&self, target: &TruncationTarget, checkpoint: &Checkpoint) -> Result<()> {
-        let (unsynced, unstored) = self.writer.lock().pending_before(target.end.segment);
-        drain(&self.context, &target.segment)?;
-        for segment in unsynced.iter().chain([&target.segment]) {
-            self.segments.sync_one(&self.context, segment)?;
-        }
-        self.segments
-            .store_sealed(&self.context, &unstored.sealed, checkpoint)?;
-        target.segment.store_aborted()?;
-        if let Some(epochs) = unstored.epochs {
-            // Including epochs of records that are to be removed: until step 2 a crash leaves the old end.
-            epochs.store(self.context.disk(), self.context.dir())?;
-        }
-        disk::sync_dir(self.context.disk(), self.context.dir())
-    }
-
-    /// Writes the producer snapshot at the new end; `None` when there are neither producers nor aborted
-    /// transactions.
-    fn store_snapshot(&self, target: &TruncationTarget) -> Result<Option<i64>> {
-        let last = target.aborted.iter().map(AbortedTransaction::encode);
-        let last = last.fold(AbortedFacts::default(), |facts, entry| {
-            facts_with(facts, &entry)
-        });
-        // The manifest has those of earlier segments.
-        let last = (last.entries > 0).then_some((target.end.segment, last));
-        let aborted: BTreeMap<i64, AbortedFacts> = last.into_iter().collect();
-        if target.producers.is_empty() && aborted.is_empty() {
-            return Ok(None);
-        }
-        let snapshot = Snapshot {
-            states: target.producers.clone(),
-            aborted,
-        };
-        self.snapshots
-            .store(&self.context, target.end.offset, &snapshot)?;
-        Ok(Some(target.end.offset))
     }
 
     /// Lets readers see the shorter log, and moves the writer to its end.
@@ -303,7 +241,7 @@ impl LogCore {
     ) -> Result<()> {
         let (config, offset) = (self.context.config(), decided.log_start);
         let (format, interval) = (config.format, config.index_interval_bytes);
-        let segment = self.insist(|| {
+        let segment = retry_on_shortage(self.context.threads(), || {
             Segment::create(
                 &self.context.env().disk,
                 self.context.dir(),
@@ -331,24 +269,11 @@ impl LogCore {
         Ok(())
     }
 
-    /// Tries a decided step again while the process is out of descriptors. Repeating it must do no harm.
-    fn insist<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
-        let mut done = work();
-        for _ in 0..SHORTAGE_TRIES {
-            if !matches!(&done, Err(error) if error.is_shortage()) {
-                break;
-            }
-            self.context.threads().sleep(SHORTAGE_PAUSE);
-            done = work();
-        }
-        done
-    }
-
     /// Steps 3 and 4, after readers have switched to the shorter log. The caller holds the writer's lock.
     fn finish_truncation(&self, checkpoint: &mut Checkpoint, segments: &SegmentList) -> Result<()> {
         let bases = segments.iter().map(|segment| segment.base_offset());
         let snapshots = self.snapshots.take(|at| is_outdated(at, checkpoint));
-        let finished = self.insist(|| {
+        let finished = retry_on_shortage(self.context.threads(), || {
             let bases = bases.clone();
             finish(
                 self.context.disk(),
@@ -377,6 +302,92 @@ impl LogCore {
             }
         }
     }
+}
+
+impl TruncationTarget {
+    /// Finds the new end, and rebuilds producer state up to there, from the newest snapshot on.
+    fn find(
+        context: &LogContext,
+        segments: &Segments,
+        snapshots: &Snapshots,
+        offset: i64,
+        checkpoint: &Checkpoint,
+    ) -> Result<Self> {
+        let segments = segments.load_full();
+        let at = segments.containing(offset);
+        let segment = segments[at].clone();
+        let (offset, position) = match segment.find(offset)? {
+            Some(frame) => (frame.base_offset.min(offset), frame.position),
+            None => (offset, segment.size()),
+        };
+        let end = LogPosition {
+            offset,
+            segment: segment.base_offset(),
+            position,
+        };
+        let mut aborted = aborted_of(&segments, at)?;
+        aborted.retain(|transaction| transaction.last_offset < offset);
+        Ok(Self {
+            end,
+            producers: snapshots.producers_before(context, &segments, at, end, checkpoint)?,
+            aborted,
+            index: segment.growing_index_up_to(offset, position)?,
+            segment,
+        })
+    }
+
+    /// Step 1: makes the part that stays durable, with indexes and epochs, or the next open would have to
+    /// rebuild them.
+    fn store_kept_part(&self, parts: FlushParts<'_>, checkpoint: &Checkpoint) -> Result<()> {
+        let (unsynced, unstored) = parts.writer.lock().pending_before(self.end.segment);
+        drain(parts.context, &self.segment)?;
+        for segment in unsynced.iter().chain([&self.segment]) {
+            parts.segments.sync_one(parts.context, segment)?;
+        }
+        parts
+            .segments
+            .store_sealed(parts.context, &unstored.sealed, checkpoint)?;
+        self.segment.store_aborted()?;
+        if let Some(epochs) = unstored.epochs {
+            // Including epochs of records that are to be removed: until step 2 a crash leaves the old end.
+            epochs.store(parts.context.disk(), parts.context.dir())?;
+        }
+        disk::sync_dir(parts.context.disk(), parts.context.dir())
+    }
+
+    /// Writes the producer snapshot at the new end; `None` when there are neither producers nor aborted
+    /// transactions.
+    fn store_snapshot(&self, context: &LogContext, snapshots: &Snapshots) -> Result<Option<i64>> {
+        let last = self.aborted.iter().map(AbortedTransaction::encode);
+        let last = last.fold(AbortedFacts::default(), |facts, entry| {
+            facts_with(facts, &entry)
+        });
+        // The manifest has those of earlier segments.
+        let last = (last.entries > 0).then_some((self.end.segment, last));
+        let aborted: BTreeMap<i64, AbortedFacts> = last.into_iter().collect();
+        if self.producers.is_empty() && aborted.is_empty() {
+            return Ok(None);
+        }
+        let snapshot = Snapshot {
+            states: self.producers.clone(),
+            aborted,
+        };
+        snapshots.store(context, self.end.offset, &snapshot)?;
+        Ok(Some(self.end.offset))
+    }
+}
+
+/// Tries a decided step again while the process is out of descriptors. Repeating it must do no harm.
+fn retry_on_shortage<T>(threads: &Threads, work: impl Fn() -> Result<T>) -> Result<T> {
+    let mut done = work();
+    for _ in 0..SHORTAGE_TRIES {
+        if !matches!(&done, Err(error) if error.is_shortage()) {
+            break;
+        }
+        threads.sleep(SHORTAGE_PAUSE);
+        done = work();
+    }
+    done
 }
 
 /// Finishes a truncation that a crash interrupted; returns the new checkpoint.
