@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::error::{Result, StorageError};
+pub use crate::record::format::Format;
 use crate::record::{Compression, TimestampType};
 
 /// When an append is acknowledged, and so what a power loss can take back.
@@ -74,16 +75,6 @@ impl fmt::Display for FlushPolicy {
             Self::Os => f.write_str("os"),
         }
     }
-}
-
-/// Format of the records in a segment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Format {
-    /// Single messages without their offsets: the format of the original DistributedLog.
-    V1,
-    /// Kafka record batches v2.
-    #[default]
-    V2,
 }
 
 /// Kafka's `cleanup.policy`. Both may be set.

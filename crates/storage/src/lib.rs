@@ -24,6 +24,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod budget;
 pub mod checkpoint;
 mod compaction;
 mod config;
@@ -35,6 +36,7 @@ mod flush;
 mod history;
 pub mod index;
 mod journal;
+mod journal_faults;
 mod leader_epoch;
 mod log;
 mod manifest;

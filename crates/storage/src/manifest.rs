@@ -40,7 +40,7 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::index::TimeEntry;
 use crate::producer_state::AbortedFacts;
 use crate::record::crc32c;
-use crate::segment::{log_file_name, parse_base_offset};
+use crate::segment::{SealedSegment, SegmentTimes, log_file_name, parse_base_offset};
 
 const FILE_NAME: &str = "manifest";
 const MAGIC: &[u8; 8] = b"dlogman1";
@@ -50,26 +50,6 @@ const MAX_BYTES: u64 = 1 << 30;
 /// How many outdated entries, besides as many as there are segments, the file may have before it is
 /// rewritten.
 const SPARE_ENTRIES: usize = 64;
-
-/// The timestamps of a sealed segment that retention and lookups by timestamp need.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentTimes {
-    /// The largest timestamp, with the last offset of the first batch that has it.
-    pub(crate) youngest: TimeEntry,
-    /// Timestamp of the first batch, Unix ms.
-    pub(crate) first_ms: i64,
-}
-
-/// One sealed segment, as listed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SealedSegment {
-    pub(crate) base_offset: i64,
-    pub(crate) size: u64,
-    pub(crate) format: Format,
-    /// `None` until they are first needed.
-    pub(crate) times: Option<SegmentTimes>,
-    pub(crate) aborted: AbortedFacts,
-}
 
 /// The sealed segments of a log, by base offset.
 pub(crate) type SealedSegments = BTreeMap<i64, SealedSegment>;

@@ -16,22 +16,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::CompactionTimes;
 use super::map::OffsetMap;
+use crate::producer_state::LastOfProducer;
 use crate::record::BatchHeader;
-
-/// The batch or marker that must be kept of a producer, to rebuild its state from the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LastOfProducer {
-    /// The batch that ends here has its last sequence number.
-    Batch {
-        /// Last offset of that batch.
-        last_offset: i64,
-    },
-    /// The log has only end markers of it, which have its epoch.
-    Marker {
-        /// That epoch.
-        epoch: i16,
-    },
-}
 
 /// The input of the decisions in one run.
 pub(crate) struct Rules<'a> {

@@ -35,7 +35,7 @@ pub use map::HashKey;
 pub use range::{Candidate, Cleanable, choose};
 
 pub(crate) use discard::Discard;
-pub(crate) use keep::{LastOfProducer, Rules};
+pub(crate) use keep::Rules;
 pub(crate) use map::OffsetMap;
 pub(crate) use output::Written;
 pub(crate) use pass::{Input, Pass};

@@ -30,13 +30,17 @@ use std::path::Path;
 
 use crate::disk::Disk;
 use crate::error::{IoContext, Result};
-use crate::segment::OFFSETS_PER_TIME;
+
 use memory::CountedBytes;
 
 /// Bytes of an offset-index entry.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
 /// Bytes of a time-index entry.
 pub const TIME_ENTRY_BYTES: usize = 12;
+
+/// One time entry is written for this many offset entries. Lookups by timestamp are rare and may read a
+/// little more of the log; in return the indexes stay below 0.25 % of its size.
+pub(crate) const OFFSETS_PER_TIME: u32 = 8;
 
 /// Largest distance of an offset from the base offset of its segment. Index entries have 32 bits for it, and Kafka reads them as
 /// signed.

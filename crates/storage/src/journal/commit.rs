@@ -15,13 +15,13 @@ use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use super::faults::{JournalFault, is_planted};
 use super::frame::{FrameBuilder, HEADER_BYTES, MAX_ENTRY_HEADER_BYTES, MAX_FRAME_BYTES};
 use super::state::{self, Listed};
 use super::stream::Stream;
 use super::{JournalCore, JournaledLog, Mode, TakenEntry};
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{IoContext, Result};
+use crate::journal_faults::{JournalFault, is_planted};
 
 use crate::threads::Threads;
 use crate::waits::INDIRECT_GRACE;

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Budget, JournalCore, Mode, Share};
+use super::{JournalCore, Mode};
+use crate::budget::{Budget, Share};
 use crate::error::IoContext;
-use crate::segment::{Drain, FileSlot, PAGE_BYTES};
+use crate::segment::{BufferPool, Drain, FileSlot, PAGE_BYTES};
 
 /// A sweep drains each buffer of this size.
 const LARGE_BYTES: usize = 128 << 10;
@@ -82,31 +83,9 @@ impl JournalCore {
             && !self.env.shared.saves_space.load(Ordering::Relaxed)
     }
 
-    /// An empty share of the memory for write buffers.
-    pub(crate) fn buffer_share(&self) -> Share {
-        self.buffers.budget.share()
-    }
-
-    /// Includes a file that has got a buffer in the sweeps.
-    pub(crate) fn list_buffer(&self, file: Weak<FileSlot>) {
-        self.buffers.added.lock().push(file);
-        self.start_idle_timer();
-    }
-
     fn start_idle_timer(&self) {
         if !self.buffers.is_timer_running.swap(true, Ordering::AcqRel) {
             self.jobs.sweep_idle.request_after(IDLE_TIME);
-        }
-    }
-
-    /// Notes the memory that an append has taken.
-    pub(crate) fn note_buffered(&self, bytes: usize) {
-        if bytes == 0 {
-            return;
-        }
-        let before = self.buffers.grown_by.fetch_add(bytes, Ordering::Relaxed);
-        if (before..before + bytes).contains(&(self.sizes.buffer_bytes / SWEEP_PART)) {
-            self.jobs.sweep.request();
         }
     }
 
@@ -166,6 +145,27 @@ impl JournalCore {
         };
         if let Err(error) = self.drain_with_reserve(drain) {
             tracing::debug!(%error, "writing a buffer to its segment is postponed");
+        }
+    }
+}
+
+impl BufferPool for JournalCore {
+    fn buffer_share(&self) -> Share {
+        self.buffers.budget.share()
+    }
+
+    fn list_buffer(&self, file: Weak<FileSlot>) {
+        self.buffers.added.lock().push(file);
+        self.start_idle_timer();
+    }
+
+    fn note_buffered(&self, bytes: usize) {
+        if bytes == 0 {
+            return;
+        }
+        let before = self.buffers.grown_by.fetch_add(bytes, Ordering::Relaxed);
+        if (before..before + bytes).contains(&(self.sizes.buffer_bytes / SWEEP_PART)) {
+            self.jobs.sweep.request();
         }
     }
 }

@@ -12,7 +12,7 @@
 
 use bytes::{Buf, BufMut};
 
-use super::faults::{JournalFault, is_planted};
+use crate::journal_faults::{JournalFault, is_planted};
 
 /// Frames begin at multiples of this, so that a torn write damages no earlier frame.
 pub(super) const BLOCK_BYTES: usize = 4096;

@@ -27,11 +27,10 @@
 //! | `writer` | the current file and the frame; it takes `reporting` and `ends` of logs, and calls their listeners | yes |
 //! | `state`, `queue`, `unreported`, `write_backs` | themselves | no |
 
-mod budget;
 mod commit;
 mod demand;
 mod drain;
-mod faults;
+
 mod files;
 mod frame;
 mod job;
@@ -63,13 +62,12 @@ pub use open::{LastUse, ReplayReport};
 pub use options::JournalOptions;
 pub use preview::JournalProblem;
 
-pub(crate) use budget::{Budget, Share};
-pub(crate) use faults::{JournalFault, is_planted};
 pub(crate) use frame::{Entry, FrameBuilder};
 pub(crate) use journaled_log::{JournaledLog, TakenEntry};
 pub(crate) use preview::{Preview, Previewer};
 pub(crate) use stream::Stream;
 
+use crate::budget::{Budget, Share};
 use crate::disk::{DirLock, Disk};
 use crate::env::LogEnv;
 use crate::error::{Result, StorageError};

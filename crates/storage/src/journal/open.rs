@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use super::faults::{JournalFault, is_planted};
 use super::files::Files;
 use super::options::Sizes;
 use super::orphans::Orphans;
@@ -17,6 +16,7 @@ use super::{FOLDER, Journal, JournalCore, JournalOptions, State, WriteGuard};
 use crate::disk::{self, Disk};
 use crate::env::{LogEnv, lock_dir};
 use crate::error::{IoContext, Result};
+use crate::journal_faults::{JournalFault, is_planted};
 
 /// What the owner of a data folder knows of its last use. The owner keeps that in a *guard*: a file outside the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

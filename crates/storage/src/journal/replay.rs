@@ -14,13 +14,13 @@ use std::sync::Arc;
 use dlog_sort::ColdSort;
 use parking_lot::Mutex;
 
-use super::faults::{JournalFault, is_planted};
 use super::frame::{self, Entry};
 use super::state::{self, Listed};
 use crate::checkpoint::{self, Checkpoint, Found};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::env::LogEnv;
 use crate::error::{IoContext, Result, StorageError};
+use crate::journal_faults::{JournalFault, is_planted};
 use crate::segment::log_file_name;
 use crate::zeros;
 

@@ -10,13 +10,13 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::faults::{JournalFault, is_planted};
 use super::files::{Need, Plan};
 use super::state::{self, Listed};
 use super::stream::Stream;
 use super::{JournalCore, JournaledLog, Mode, State, WriteGuard};
 use crate::disk::{self, OpenMode, write_zeros};
 use crate::error::{IoContext, Result};
+use crate::journal_faults::{JournalFault, is_planted};
 
 use crate::segment::remove_if_there;
 

@@ -32,7 +32,7 @@ use crate::checkpoint::{self, Checkpoint, Offloaded};
 use crate::disk::{self, DirEntry, Disk, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{AbortedTransaction, facts_with};
-use crate::journal::{JournalFault, is_planted};
+use crate::journal_faults::{JournalFault, is_planted};
 use crate::leader_epoch;
 use crate::position::{LogPosition, position_of};
 use crate::producer_state::{AbortedFacts, ProducerStates, Snapshot};

@@ -22,7 +22,6 @@ pub use verify::VerificationGuard;
 
 use std::collections::HashMap;
 
-use crate::compaction::LastOfProducer;
 use crate::error::{Result, StorageError};
 use crate::record::BatchHeader;
 use crate::record::control::EndTxnMarker;
@@ -104,6 +103,21 @@ pub(crate) struct Completed {
     pub(crate) committed: bool,
     /// First offset of the earliest transaction that is still open, or else the offset behind the marker.
     pub(crate) last_stable_offset: i64,
+}
+
+/// The batch or marker that must be kept of a producer, to rebuild its state from the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LastOfProducer {
+    /// The batch that ends here has its last sequence number.
+    Batch {
+        /// Last offset of that batch.
+        last_offset: i64,
+    },
+    /// The log has only end markers of it, which have its epoch.
+    Marker {
+        /// That epoch.
+        epoch: i16,
+    },
 }
 
 /// The state of every producer of one log.

@@ -25,7 +25,16 @@ use super::header::{
     ATTRIBUTES_OFFSET, BATCH_HEADER_BYTES, BATCH_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_OFFSET,
 };
 use super::{BatchHeader, Compression, RecordError, crc32c, v1};
-use crate::Format;
+
+/// Format of the records in a segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// Single messages without their offsets: the format of the original DistributedLog.
+    V1,
+    /// Kafka record batches v2.
+    #[default]
+    V2,
+}
 
 /// Detects the format of `bytes`, which begin with a whole message or batch.
 ///

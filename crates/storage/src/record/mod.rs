@@ -39,7 +39,7 @@ mod compression;
 pub mod condition;
 pub mod control;
 mod error;
-mod format;
+pub(crate) mod format;
 mod gather;
 mod header;
 mod iter;

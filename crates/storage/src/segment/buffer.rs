@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::journal::Share;
+use crate::budget::Share;
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 
@@ -225,8 +225,8 @@ impl AsRef<[u8]> for CountedCopy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Budget;
     use crate::disk::{SplitMix, each_seed};
-    use crate::journal::Budget;
 
     #[test]
     fn file_and_buffer_together_have_every_byte() {

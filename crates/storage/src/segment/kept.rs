@@ -14,9 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::BufferPool;
 use super::buffer::{Drain, WriteBuffer};
 use crate::disk::{DiskFile, ExpectedUse, Mapping};
-use crate::journal::{JournalCore, JournalFault, is_planted};
+use crate::journal_faults::{JournalFault, is_planted};
 
 /// An open file that knows whether it may be closed.
 #[derive(Debug)]
@@ -101,13 +102,13 @@ impl KeptFile {
         &self,
         range: Range<u64>,
         parts: impl Iterator<Item = &'a [u8]>,
-        journal: &JournalCore,
+        pool: &impl BufferPool,
     ) -> Option<(usize, bool)> {
         let mut slot = self.buffer.lock();
         if let Some(buffer) = &mut *slot {
             return Some((buffer.append(range, parts)?, false));
         }
-        let mut buffer = WriteBuffer::new(journal.buffer_share());
+        let mut buffer = WriteBuffer::new(pool.buffer_share());
         let added = buffer.append(range, parts)?;
         *slot = Some(Box::new(buffer));
         Some((added, true))

@@ -8,12 +8,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{NO_TIMESTAMP, Segment};
+use super::{NO_TIMESTAMP, Segment, SegmentTimes};
 use crate::config::Format;
 use crate::disk::DiskFile;
 use crate::error::{IoContext, Result};
 use crate::index::{SegmentIndex, TimeEntry};
-use crate::manifest::SegmentTimes;
+
 use crate::walk::{Depth, Frame, Step, Walker};
 
 impl Segment {

@@ -14,7 +14,6 @@ use crate::config::Format;
 use crate::disk::{Disk, DiskFile, OpenMode, Reopenable, is_shortage};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{SegmentIndex, is_indexable};
-use crate::manifest::{SealedSegment, SegmentTimes};
 
 mod aborted;
 mod buffer;
@@ -25,6 +24,8 @@ mod kept;
 mod list;
 mod lookup;
 mod pace;
+mod pool;
+mod summary;
 mod unwritten;
 
 pub(crate) use buffer::{Drain, PAGE_BYTES};
@@ -34,8 +35,11 @@ pub(crate) use files::{
 };
 pub(crate) use handle::FileSlot;
 use indexes::Indexes;
+
 pub(crate) use list::SegmentList;
-pub(crate) use pace::{IndexBuilder, IndexPace, OFFSETS_PER_TIME};
+pub(crate) use pace::{IndexBuilder, IndexPace};
+pub(crate) use pool::BufferPool;
+pub(crate) use summary::{SealedSegment, SegmentTimes};
 
 /// The timestamp that stands for "no records", as in Kafka.
 pub(crate) const NO_TIMESTAMP: i64 = -1;

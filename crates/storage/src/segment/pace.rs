@@ -1,11 +1,7 @@
 //! Which batches get an index entry: one per `index.interval.bytes`, and fewer when memory is short.
 
-use crate::index::{OffsetEntry, SegmentIndex, TimeEntry, min_interval_bytes};
+use crate::index::{OFFSETS_PER_TIME, OffsetEntry, SegmentIndex, TimeEntry, min_interval_bytes};
 use crate::walk::Frame;
-
-/// One time entry is written for this many offset entries. Lookups by timestamp are rare and may read a
-/// little more of the log; in return the indexes stay below 0.25 % of its size.
-pub(crate) const OFFSETS_PER_TIME: u32 = 8;
 
 /// Counts bytes since the last index entry, and remembers the largest timestamp so far.
 #[derive(Clone, Debug)]

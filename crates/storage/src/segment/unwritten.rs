@@ -12,12 +12,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::BufferPool;
 use super::Segment;
 use super::buffer::Drain;
 use super::kept::KeptFile;
 use crate::disk::{DiskFile, Mapping};
 use crate::error::{IoContext, Result};
-use crate::journal::{JournalCore, JournalFault, is_planted};
+use crate::journal_faults::{JournalFault, is_planted};
 
 impl Segment {
     /// Copies `len` bytes behind the last frame into the write buffer. Returns `false` if they have to be written instead. Readers
@@ -26,17 +27,17 @@ impl Segment {
         &self,
         len: u64,
         parts: impl Iterator<Item = &'a [u8]>,
-        journal: &JournalCore,
+        pool: &impl BufferPool,
     ) -> bool {
         let range = self.size()..self.size() + len;
-        let appended = self.file.with(|file| file.append(range, parts, journal));
+        let appended = self.file.with(|file| file.append(range, parts, pool));
         let Some((added, is_new)) = appended.flatten() else {
             return false;
         };
         if is_new {
-            journal.list_buffer(Arc::downgrade(&self.file));
+            pool.list_buffer(Arc::downgrade(&self.file));
         }
-        journal.note_buffered(added);
+        pool.note_buffered(added);
         true
     }
 

@@ -1,4 +1,4 @@
-//! Tests of the journal with its logs. They are in the crate because they plant [faults](super::faults).
+//! Tests of the journal with its logs. They are in the crate because they plant [faults](crate::journal_faults).
 
 mod buffers;
 mod crashes;
@@ -10,7 +10,7 @@ mod threads;
 
 use std::panic::catch_unwind;
 
-use super::faults::{JournalFault, PLANTED};
+use crate::journal_faults::{JournalFault, PLANTED};
 
 /// Each fault with a test that has to find it.
 const FINDERS: [(JournalFault, fn()); 22] = {

@@ -16,9 +16,8 @@ use super::{Durability, FlushParts};
 use crate::checkpoint::Checkpoint;
 use crate::error::Result;
 use crate::flush::Work;
-use crate::journal::{
-    FrameBuilder, JournalCore, JournalFault, JournaledLog, Mode, Stream, TakenEntry, is_planted,
-};
+use crate::journal::{FrameBuilder, JournalCore, JournaledLog, Mode, Stream, TakenEntry};
+use crate::journal_faults::{JournalFault, is_planted};
 use crate::log::context::LogContext;
 use crate::log::offsets::{Enrolled, EntryRequest, PublishedOffsets};
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use super::LogEnds;
 use super::places::RecentBatches;
-use crate::journal::{
-    Entry, FrameBuilder, JournalCore, JournalFault, Mode, Share, Stream, TakenEntry, is_planted,
-};
+use crate::budget::Share;
+use crate::journal::{Entry, FrameBuilder, JournalCore, Mode, Stream, TakenEntry};
+use crate::journal_faults::{JournalFault, is_planted};
 use crate::log::context::LogContext;
 use crate::log::outgoing::Outgoing;
 use crate::position::LogPosition;

@@ -2,7 +2,7 @@
 
 use super::LogEnds;
 use super::entry_buffer::BufferId;
-use crate::journal::{self, JournalFault};
+use crate::journal_faults::{self, JournalFault};
 use crate::log::context::LogContext;
 use crate::planted::{Fault, is_planted};
 use crate::position::LogPosition;
@@ -51,7 +51,7 @@ impl LogEnds {
 
     /// Whether the records before `offset` are synced in their segments, and acknowledged as durable.
     pub(crate) fn is_synced(&self, offset: i64) -> bool {
-        if journal::is_planted(JournalFault::CheckpointWithoutSync) {
+        if journal_faults::is_planted(JournalFault::CheckpointWithoutSync) {
             return self.durable.offset >= offset;
         }
         self.synced.is_some_and(|synced| synced.offset >= offset)

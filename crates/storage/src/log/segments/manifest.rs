@@ -9,8 +9,8 @@ use super::Segments;
 use crate::checkpoint::Checkpoint;
 use crate::error::Result;
 use crate::log::context::LogContext;
-use crate::manifest::{Manifest, SealedSegment};
-use crate::segment::Segment;
+use crate::manifest::Manifest;
+use crate::segment::{SealedSegment, Segment};
 
 /// The target of this module's log events. Log directives select events by it, so it must not change.
 const LOG_TARGET: &str = "dlog_storage::log::listing";

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Segments;
 use crate::disk::{self, DirHandle, DiskFile};
 use crate::error::{IoContext, Result};
-use crate::journal::{self, JournalFault};
+use crate::journal_faults::{self, JournalFault};
 use crate::log::context::LogContext;
 use crate::position::LogPosition;
 use crate::segment::{Drain, Segment};
@@ -34,7 +34,7 @@ impl SyncTarget {
     pub(crate) fn open<'a>(&self, context: &'a LogContext) -> Result<OpenFiles<'a>> {
         for segment in &self.segments {
             let bytes = segment.unwritten_bytes();
-            if bytes > 0 && !journal::is_planted(JournalFault::SyncWithoutDrain) {
+            if bytes > 0 && !journal_faults::is_planted(JournalFault::SyncWithoutDrain) {
                 let _wait = self.awaited_from.map(|_| context.waits().direct(bytes));
                 drain(context, segment)?;
             }

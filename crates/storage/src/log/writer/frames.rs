@@ -14,7 +14,8 @@ use crate::disk::{self, DirHandle, DiskFile};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flush::Work;
 use crate::index::is_indexable;
-use crate::journal::{self, JournalCore, JournalFault, Mode};
+use crate::journal::{JournalCore, Mode};
+use crate::journal_faults::{self, JournalFault};
 use crate::log::context::LogContext;
 use crate::log::outgoing::Outgoing;
 use crate::log::segments::{drain, drain_for_append};
@@ -139,7 +140,7 @@ impl WriterState {
         base_offset: i64,
     ) -> Result<()> {
         let old = self.active.clone();
-        if !journal::is_planted(JournalFault::RollOvertakesBuffer) {
+        if !journal_faults::is_planted(JournalFault::RollOvertakesBuffer) {
             drain_for_append(parts.context, &old)?;
         }
         let interval = config.index_interval_bytes;
@@ -188,10 +189,11 @@ impl WriterState {
         };
         let len = group.iter().map(Outgoing::len).sum();
         let bytes = group.iter().flat_map(Outgoing::parts);
-        (config.flush == FlushPolicy::Always || journal::is_planted(JournalFault::BufferedUnderOs))
+        (config.flush == FlushPolicy::Always
+            || journal_faults::is_planted(JournalFault::BufferedUnderOs))
             && self.is_journaled
             && journal.buffers_append(len)
-            && self.active.buffer_at_end(len, bytes, journal)
+            && self.active.buffer_at_end(len, bytes, &**journal)
     }
 
     /// Writes frames behind the buffered ones.
@@ -202,7 +204,7 @@ impl WriterState {
         group: &[Outgoing],
     ) -> Result<()> {
         let active = self.active.clone();
-        if !journal::is_planted(JournalFault::AppendOvertakesBuffer) {
+        if !journal_faults::is_planted(JournalFault::AppendOvertakesBuffer) {
             drain_for_append(parts.context, &active)?;
         }
         let len: u64 = group.iter().map(Outgoing::len).sum();

@@ -19,7 +19,7 @@ impl Budget {
     }
 
     /// Lowers the limit. Shares keep what they have. Returns whether the limit was higher.
-    pub(super) fn lower_to(&self, limit: usize) -> bool {
+    pub(crate) fn lower_to(&self, limit: usize) -> bool {
         self.limit.fetch_min(limit, Ordering::Relaxed) > limit
     }
 

@@ -52,7 +52,7 @@ pub(crate) enum JournalFault {
 
 #[cfg(test)]
 thread_local! {
-    pub(super) static PLANTED: std::cell::Cell<Option<JournalFault>> = const { std::cell::Cell::new(None) };
+    pub(crate) static PLANTED: std::cell::Cell<Option<JournalFault>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this fault is in this thread.
