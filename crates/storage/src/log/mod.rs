@@ -45,6 +45,7 @@ mod close;
 mod commit;
 mod compact;
 mod compacted;
+mod compat;
 mod conditional;
 mod context;
 mod durability;
@@ -77,7 +78,7 @@ mod writer;
 use std::fmt;
 use std::ops::Deref;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 pub use acknowledge::Acknowledged;
@@ -86,12 +87,13 @@ pub use commit::CommittedAppend;
 pub use conditional::Conditional;
 pub use embedded::NewRecord;
 
+pub use compat::Cut;
 pub use notifier::{Listener, LogEvent};
 pub use offload::{LocalRetention, OffloadedPrefix, Overdue};
 pub use offloaded_range::OffloadedSegment;
 pub use outgoing::AppendMode;
 pub use read::{LogSlice, ReadLimit, Records, SliceBytes, TimestampOffset};
-pub use report::{Cut, RecoveryReport, Truncation};
+pub use report::{RecoveryReport, Truncation};
 pub use spans::BatchSpan;
 pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
@@ -223,20 +225,6 @@ impl LogCore {
         self.offsets.high_watermark(&self.context)
     }
 
-    /// Another name of [`Self::high_watermark`].
-    pub fn acknowledged_end(&self) -> i64 {
-        self.high_watermark()
-    }
-
-    /// Sets [`crate::SharedByLogs::saves_space`] for all logs of this log's [`LogEnv`].
-    pub fn save_space(&self, on: bool) {
-        self.context
-            .env()
-            .shared
-            .saves_space
-            .store(on, Ordering::Relaxed);
-    }
-
     /// Bytes of all segments, indexes not counted.
     pub fn size_bytes(&self) -> u64 {
         self.segments
@@ -330,16 +318,6 @@ impl LogCore {
         self.writer
             .lock()
             .expire_idle_producers(now_ms, expiration_ms)
-    }
-
-    /// Removes the producers whose last batch has a timestamp before `before_ms` (Unix ms), and returns their number.
-    pub fn expire_producers(&self, before_ms: i64) -> usize {
-        self.writer.lock().expire_producers(before_ms)
-    }
-
-    /// When the producer wrote last that [`Self::expire_producers`] will forget next (Unix ms).
-    pub fn oldest_producer_ms(&self) -> Option<i64> {
-        self.writer.lock().producers().idle_since_ms()
     }
 
     fn reader(&self) -> Reader<'_> {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::compat::Cut;
 use crate::salvage::{Kept, SoundBatches};
 
 /// The result of opening a log.
@@ -25,30 +26,9 @@ pub struct RecoveryReport {
 
 impl RecoveryReport {
     pub(super) fn note_truncation(&mut self, truncation: Truncation) {
-        self.cut = Some(Cut {
-            path: truncation.path.clone(),
-            position: truncation.position,
-            next_offset: truncation.next_offset,
-            bytes: truncation.bytes,
-            reason: truncation.reason.clone(),
-        });
+        self.cut = Some(Cut::of(&truncation));
         self.truncation = Some(truncation);
     }
-}
-
-/// A [`Truncation`] without the outcome for the removed bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
-    /// The segment file.
-    pub path: PathBuf,
-    /// File position of the first removed byte.
-    pub position: u64,
-    /// Offset that the next record gets.
-    pub next_offset: i64,
-    /// Number of bytes removed, from this and later segments.
-    pub bytes: u64,
-    /// The fault that was found in them.
-    pub reason: String,
 }
 
 /// The end of a log that recovery removed.
