@@ -33,7 +33,7 @@ impl Acknowledged {
     /// Blocks until the append is acknowledged. This thread does the flush if no other is doing it.
     ///
     /// # Errors
-    /// [`StorageError::Offline`] when the flush failed, [`StorageError::OffsetOutOfRange`] when the
+    /// [`crate::StorageError::Offline`] when the flush failed, [`crate::StorageError::OffsetOutOfRange`] when the
     /// record was truncated meanwhile.
     pub fn wait(self) -> Result<()> {
         self.log

@@ -1,13 +1,22 @@
 //! A partition's log: its segments as one sequence of offsets.
 //!
-//! [`Log`] is the type that a program embeds and that the broker drives. Its methods are in the files
-//! beside this one: `open` (recovery), `append`, `write`, `acknowledge`, `read`, `sync` (flush, checkpoint, close),
-//! `trim` (retention, delete-records), `truncate`, `compact`, `transactions` (last stable offset, end markers),
-//! `role` (which leader epoch may append), `commit` (high watermark), `gaps` (long ranges without records),
-//! `journaled` (flushes through a shared journal), `conditional` (appends at an expected offset), `offload` (old records that
-//! leave the disk).
+//! [`Log`] is the type that a program embeds and that the broker drives. It dereferences to [`LogCore`], which composes the parts
+//! below. Each part keeps its fields private, and its module states its invariants. A part uses only parts above it in the table.
 //!
-//! Its state is in a few parts: [`WriterState`], [`Ends`], [`Starts`], [`Durability`], [`Compacted`] and [`Lifecycle`].
+//! | part | state | locks |
+//! |---|---|---|
+//! | [`LogContext`] | the directory, environment, settings, lifecycle and listeners | |
+//! | [`Segments`] | the segment list and the manifest | `manifest`, `syncing` |
+//! | [`PublishedOffsets`] | the log end, durable end, high watermark and last stable offset | `ends` |
+//! | [`OffloadedRange`] | the log start and the local start | |
+//! | [`Compacted`] | the offsets up to which compaction has changed the log | `compacting` |
+//! | [`Snapshots`] | the producer snapshots | |
+//! | [`Writer`] | the active segment, next offset, producers, leader epochs and role | `writer` |
+//! | [`Durability`] | the flushes, the journal's stream id and the checkpoint | `checkpoint`, `flushing`, `reporting` |
+//!
+//! The methods of [`LogCore`] are grouped by operation: `open` (recovery), `append`, `conditional` (appends at an expected offset),
+//! `acknowledge`, `commit` (high watermark), `read`, `transactions`, `role`, `sync` (flush and checkpoint), `trim` (retention),
+//! `truncate`, `compact`, `offload` and `close`.
 //!
 //! # Locks
 //!
@@ -17,10 +26,10 @@
 //! | lock | what it protects | held during disk I/O |
 //! |---|---|---|
 //! | `compacting` | one compaction at a time; closing waits for it | yes |
-//! | `checkpoint` | the checkpoint, and all changes of the folder that it must agree with: trims, truncations, the swap of compacted segments, producer snapshots | yes |
+//! | `checkpoint` | the checkpoint, and all changes of the directory that it must agree with: trims, truncations, the swap of compacted segments, producer snapshots | yes |
 //! | `manifest` | the manifest file | yes |
 //! | `flushing` | one flush at a time: it syncs its segments, or puts them back on the list, before the next begins | yes |
-//! | `writer` | [`WriterState`], and replacing the segment list | only by a roll, an undo, a truncation, and when descriptors run short |
+//! | `writer` | [`writer::WriterState`], and replacing the segment list | only by a roll, an undo, a truncation, and when descriptors run short |
 //! | `syncing` | one sync of segments at a time: Linux reports a write error only to one of two concurrent syncs | yes |
 //! | `may_drain` of a segment | one drain of its write buffer at a time | yes |
 //! | `unreported_sync_error` of a segment | one sync of its file at a time, including the sync before it is closed | yes |
@@ -30,14 +39,10 @@
 //!
 //! `group` is not part of this order: a thread releases it before it flushes.
 //!
-//! Invariants:
-//! - one writer at a time holds [`WriterState`]; readers never take its lock;
-//! - `log start ≤ local start ≤ durable end ≤ log end`; all bytes before the durable end were synced, in their segment or in the journal;
+//! Invariants that span several parts:
+//! - `log start ≤ local start ≤ durable end ≤ log end`;
 //! - a segment that begins at or before `holes_before` is created only after all earlier ones are durable, and is durably
-//!   removed before an earlier one is cut;
-//! - the segment list is replaced, never changed, so that readers keep a consistent view;
-//! - after a failed sync, or another I/O error after which the files may not hold what memory says, the log
-//!   stays offline until it is opened again.
+//!   removed before an earlier one is truncated.
 
 mod acknowledge;
 mod append;
@@ -149,24 +154,16 @@ impl Drop for Log {
 /// The log itself. [`Log`], the flushing threads and pending acknowledgements share it.
 pub struct LogCore {
     context: LogContext,
-
     segments: Segments,
-
     this: Weak<LogCore>,
-
     offloaded: OffloadedRange,
-
     offsets: PublishedOffsets,
     writer: Writer,
-
     durability: Durability,
     compacted: Compacted,
-
-    /// Value of `appended_bytes` when retention last ran.
-    appended_before: AtomicU64,
-
     snapshots: Snapshots,
-
+    /// Value of [`Self::appended_bytes`] when retention last ran.
+    appended_before: AtomicU64,
     /// The tail that recovery removed when this log was opened.
     recovery_cut: Option<Box<Truncation>>,
 }
@@ -186,7 +183,7 @@ impl Log {
     /// Blocking appends wait for the flush policy; see [`LogConfig::flush`].
     ///
     /// # Errors
-    /// [`StorageError::Locked`] when another process has the folder, [`StorageError::Damaged`]
+    /// [`crate::StorageError::Locked`] when another process has the folder, [`crate::StorageError::Damaged`]
     /// when bytes below the recovery point are not what was written, or an I/O error.
     pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Arc<Self>> {
         Ok(Self::open_with(&LogEnv::real(), dir, config)?.0)
@@ -259,7 +256,7 @@ impl LogCore {
     /// Changes the settings; they take effect with the next append, flush or retention run.
     ///
     /// # Errors
-    /// [`StorageError::InvalidConfig`], or an I/O error; the old settings stay.
+    /// [`crate::StorageError::InvalidConfig`], or an I/O error; the old settings stay.
     pub fn set_config(&self, config: LogConfig) -> Result<()> {
         config.validate()?;
         if config.flush == FlushPolicy::Always && !self.context.flushes_always() {

@@ -126,13 +126,10 @@ impl Log {
             offsets: PublishedOffsets::new(recovered.end, recovered.first_open),
             offloaded: OffloadedRange::new(&recovered.checkpoint),
             compacted: Compacted::new(&recovered.checkpoint),
-
             appended_before: AtomicU64::new(u64::MAX),
-
             durability: Durability::new(recovered.checkpoint, history, journal),
             snapshots: Snapshots::new(recovered.snapshots),
             recovery_cut: report.truncation.clone().map(Box::new),
-
             this: this.clone(),
         });
         let log = Arc::new(Self { core });

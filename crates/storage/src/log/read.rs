@@ -152,7 +152,7 @@ impl LogCore {
     /// is larger.
     ///
     /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, [`RecordError::Offloaded`]
+    /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, [`crate::record::RecordError::Offloaded`]
     /// between the log start and the local start, an I/O error, or [`StorageError::Damaged`].
     pub fn read_range(&self, from: i64, max_bytes: usize, limit: ReadLimit) -> Result<LogSlice> {
         let reader = self.reader();
@@ -270,7 +270,7 @@ impl LogCore {
     }
 }
 
-/// The parts of a log that a read uses. They exclude the writer, so a read cannot wait for an append.
+/// The parts of a log that a read uses. They exclude the writer, so these methods never take its lock.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub(super) context: &'a LogContext,

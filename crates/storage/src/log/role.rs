@@ -32,8 +32,8 @@ impl LogCore {
         self.writer.role()
     }
 
-    /// Marks the log as mirrored. A mirrored leader accepts only [`AppendMode::Mirror`], and any other leader refuses that mode.
-    /// A refused append gets [`RecordError::FencedLeaderEpoch`]. The mark is not stored.
+    /// Marks the log as mirrored. A mirrored leader accepts only [`crate::AppendMode::Mirror`], and any other leader refuses that mode.
+    /// A refused append gets [`crate::record::RecordError::FencedLeaderEpoch`]. The mark is not stored.
     pub fn set_mirrored(&self, is_mirrored: bool) {
         self.writer.lock().set_mirrored(is_mirrored);
     }
@@ -43,7 +43,7 @@ impl LogCore {
     /// acknowledges them.
     ///
     /// # Errors
-    /// [`RecordError::FencedLeaderEpoch`] when a newer epoch has begun, or this log follows in this one.
+    /// [`crate::record::RecordError::FencedLeaderEpoch`] when a newer epoch has begun, or this log follows in this one.
     pub fn lead(&self, epoch: i32, is_replicated: bool) -> Result<i64> {
         let start = self.writer.lock().lead(epoch, |before| {
             if is_replicated {
@@ -59,7 +59,7 @@ impl LogCore {
     /// Makes this log a follower's: only batches of the leader of this epoch are appended from here on.
     ///
     /// # Errors
-    /// [`RecordError::FencedLeaderEpoch`] when a newer epoch has begun, or this log leads in this one.
+    /// [`crate::record::RecordError::FencedLeaderEpoch`] when a newer epoch has begun, or this log leads in this one.
     pub fn follow(&self, epoch: i32) -> Result<()> {
         self.writer
             .lock()

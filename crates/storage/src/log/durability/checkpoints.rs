@@ -74,7 +74,7 @@ impl Durability {
         let end = work.end;
         let snapshot = work.snapshot.as_ref().map(|_| end.offset);
         if let Some(snapshot) = &work.snapshot {
-            // This also syncs the folder. The index files above must be durable before a snapshot with
+            // This also syncs the directory. The index files above must be durable before a snapshot with
             // their checksums is.
             snapshots.store(parts.context, end.offset, snapshot)?;
         }
@@ -135,9 +135,9 @@ impl Durability {
     }
 }
 
+/// Takes the state that a checkpoint describes, all of it under the `writer` lock.
 fn checkpoint_work(parts: FlushParts<'_>, clean: bool) -> CheckpointWork {
     let mut writer = parts.writer.lock();
-
     // Taken now, under the writer's lock: appends may add more aborted transactions before the file is
     // written.
     let snapshot = snapshot_of(writer.producers(), Some(writer.active()));

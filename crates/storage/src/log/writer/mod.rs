@@ -1,6 +1,6 @@
 //! The writer of a log: the active segment, the next offset, the producers, the leader epochs and the role.
 //!
-//! One thread at a time holds the `writer` lock. Readers do not take it: they use a published copy of the role and the newest epoch.
+//! One thread at a time holds the `writer` lock. Fetches do not take it: they use a published copy of the role and the newest epoch.
 //!
 //! Invariants, whenever the lock is free:
 //! - The next offset equals the published log end, and the active segment is the last one in the segment list.
