@@ -55,6 +55,8 @@ mod conditional;
 mod context;
 mod durability;
 mod embedded;
+#[cfg(test)]
+mod fixture;
 mod gaps;
 mod holes;
 pub mod integrity;

@@ -215,3 +215,78 @@ pub(super) fn restore_mark(disk: &dyn Disk, dir: &Path, files: &[DirEntry]) {
         let _ = replace_file_named(disk, &dir.join(MARK), &[]);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::fixture::{Fixture, position};
+
+    /// A range from `log_start` to `local_start`, whose largest timestamp is 500.
+    fn range(log_start: i64, local_start: i64) -> OffloadedRange {
+        let offloaded = Offloaded {
+            start: log_start,
+            max_timestamp_ms: 500,
+        };
+        OffloadedRange::new(&Checkpoint {
+            log_start: local_start,
+            offloaded: (log_start < local_start).then_some(offloaded),
+            ..Checkpoint::default()
+        })
+    }
+
+    #[test]
+    fn a_read_distinguishes_deleted_offloaded_and_local_offsets() {
+        let offsets = PublishedOffsets::new(position(30), None);
+        let check = |from| range(10, 20).check_range(&offsets, from);
+        for from in [9, 31] {
+            assert!(matches!(
+                check(from),
+                Err(StorageError::OffsetOutOfRange { .. })
+            ));
+        }
+        for from in [10, 19] {
+            assert!(matches!(
+                check(from),
+                Err(StorageError::Record(RecordError::Offloaded { .. }))
+            ));
+        }
+        assert!(check(20).is_ok() && check(30).is_ok());
+    }
+
+    #[test]
+    fn only_the_first_offloading_must_pass_the_removed_tombstones() {
+        assert!(!range(0, 0).may_end_at(19, 20) && range(0, 0).may_end_at(20, 20));
+        assert!(range(0, 10).may_end_at(19, 20));
+    }
+
+    #[test]
+    fn retention_counts_exactly_the_offloaded_records() {
+        let segment = |base_offset, end_offset, size_bytes, max_timestamp_ms| OffloadedSegment {
+            base_offset,
+            end_offset,
+            size_bytes,
+            max_timestamp_ms,
+        };
+        let known = [segment(0, 5, 50, 100), segment(5, 15, 100, 900)];
+        assert_eq!(
+            range(10, 20).retention_segments(&known),
+            [segment(10, 15, 50, 500), segment(15, 20, 1, 500)]
+        );
+        assert_eq!(range(10, 10).retention_segments(&known), []);
+    }
+
+    #[test]
+    fn the_mark_exists_while_a_checkpoint_may_have_offloaded_records() {
+        let Fixture { disk, context, .. } = Fixture::new();
+        let has_mark = || disk.content(&context.dir().join(MARK)).is_ok();
+        let store = || {
+            assert!(has_mark());
+            Ok(())
+        };
+        update_mark_around(&context, false, true, store).unwrap();
+        let fail = || Err(StorageError::Closed { dir: "".into() });
+        assert!(update_mark_around(&context, true, false, fail).is_err());
+        update_mark_around(&context, true, false, store).unwrap();
+        assert!(!has_mark());
+    }
+}

@@ -98,3 +98,82 @@ impl Durability {
         self.first_flush.note(context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::Durability;
+    use crate::checkpoint::Checkpoint;
+    use crate::disk::SimFault;
+    use crate::error::StorageError;
+    use crate::history::History;
+    use crate::log::fixture::Fixture;
+    use crate::log::offloaded_range::OffloadedRange;
+    use crate::log::snapshots::Snapshots;
+
+    #[test]
+    fn a_flush_counts_only_after_the_owner_has_noted_the_first_one() {
+        let has_failed = AtomicBool::new(false);
+        let history = History::NeverFlushed(Arc::new(move || {
+            if has_failed.swap(true, Ordering::Relaxed) {
+                return Ok(());
+            }
+            let shortage = io::Error::from_raw_os_error(libc::EMFILE);
+            Err(StorageError::io("open", Path::new("/owner"), shortage))
+        }));
+        let (log, durability) = (
+            Fixture::new(),
+            Durability::new(Checkpoint::default(), &history, None),
+        );
+        log.append();
+        assert!(
+            durability
+                .flush(log.flush_parts())
+                .unwrap_err()
+                .is_shortage()
+        );
+        assert_eq!(log.offsets.durable(), 0);
+        durability.flush(log.flush_parts()).unwrap();
+        assert_eq!(log.offsets.durable(), 1);
+    }
+
+    #[test]
+    fn a_checkpoint_flushes_before_it_moves_the_recovery_point() {
+        let (log, stored) = (Fixture::new(), Checkpoint::default());
+        let durability = Durability::new(stored, &History::Unknown, None);
+        log.append();
+        let (offloaded, snapshots) = (OffloadedRange::new(&stored), Snapshots::default());
+        durability
+            .checkpoint(log.flush_parts(), &offloaded, &snapshots, false)
+            .unwrap();
+        assert_eq!(durability.lock_checkpoint().recovery_point, 1);
+        assert_eq!(log.offsets.durable(), 1);
+    }
+
+    #[test]
+    fn a_failed_write_leaves_the_checkpoint_in_memory_unchanged() {
+        let (log, stored) = (Fixture::new(), Checkpoint::default());
+        let durability = Durability::new(stored, &History::Unknown, None);
+        log.disk.set_fault(SimFault {
+            capacity_bytes: Some(0),
+            ..SimFault::default()
+        });
+        let (mut current, next) = (
+            durability.lock_checkpoint(),
+            Checkpoint {
+                holes_before: 7,
+                ..stored
+            },
+        );
+        assert!(
+            durability
+                .write_checkpoint(&log.context, &mut current, next)
+                .is_err()
+        );
+        assert_eq!(*current, stored);
+    }
+}

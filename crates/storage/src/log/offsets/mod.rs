@@ -293,3 +293,68 @@ impl Drop for EndsGuard<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::PublishedOffsets;
+    use crate::log::fixture::{Fixture, position};
+
+    fn append_up_to(offsets: &PublishedOffsets, end: i64) {
+        offsets
+            .lock()
+            .advance_end(position(end), &[], &[], None, false);
+    }
+
+    #[test]
+    fn a_flush_covers_only_the_appends_before_it_began() {
+        let Fixture {
+            context, offsets, ..
+        } = Fixture::new();
+        append_up_to(&offsets, 3);
+        let point = offsets.lock().begin_flush(&context);
+        append_up_to(&offsets, 5);
+        offsets.lock().complete_flush(point);
+        assert_eq!((offsets.durable(), offsets.end()), (3, 5));
+        assert_eq!(offsets.high_watermark(&context), 3);
+    }
+
+    #[test]
+    fn a_write_that_is_undone_during_a_flush_requires_another_sync() {
+        let Fixture {
+            context, offsets, ..
+        } = Fixture::new();
+        append_up_to(&offsets, 3);
+        let mut ends = offsets.lock();
+        let point = ends.begin_flush(&context);
+        ends.require_sync();
+        ends.complete_flush(point);
+        assert_eq!(ends.durable(), position(3));
+        assert!(!ends.is_synced(3));
+        let point = ends.begin_flush(&context);
+        ends.complete_flush(point);
+        assert!(ends.is_synced(3));
+    }
+
+    #[test]
+    fn a_truncated_record_is_not_confused_with_a_later_one_at_its_offset() {
+        let offsets = PublishedOffsets::new(position(5), None);
+        offsets.lock().truncate(position(3), 3, None);
+        append_up_to(&offsets, 5);
+        let is_kept = |offset, truncations| {
+            offsets
+                .check_not_truncated(offset, truncations, || 0)
+                .is_ok()
+        };
+        assert!(is_kept(2, 0) && !is_kept(3, 0));
+        assert!(is_kept(3, 1) && !is_kept(5, 1));
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "an offset falls without a truncation")]
+    fn only_a_truncation_may_lower_the_log_end() {
+        let offsets = PublishedOffsets::new(position(0), None);
+        append_up_to(&offsets, 5);
+        append_up_to(&offsets, 4);
+    }
+}

@@ -134,3 +134,96 @@ fn is_ordered(list: &SegmentList, mut indexes: Range<usize>) -> bool {
     list.len() > 0
         && indexes.all(|at| at == 0 || list[at - 1].base_offset() <= list[at].base_offset())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    use super::Segments;
+    use crate::config::Format;
+    use crate::disk::{Disk, SimDisk, SimFault};
+    use crate::error::StorageError;
+    use crate::log::fixture::{Fixture, base_offsets};
+    use crate::manifest::Manifest;
+    use crate::segment::{Segment, SegmentList};
+
+    fn segment(base_offset: i64) -> Arc<Segment> {
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        Arc::new(Segment::existing(
+            &disk,
+            PathBuf::new(),
+            base_offset,
+            Format::V2,
+            0,
+            4096,
+        ))
+    }
+
+    /// Segments with the base offsets 0, 10 and 20.
+    fn three_segments() -> Segments {
+        Segments::new(
+            SegmentList::new([0, 10, 20].map(segment).to_vec()),
+            Manifest::empty(),
+        )
+    }
+
+    #[test]
+    fn a_new_active_segment_replaces_one_with_the_same_base_offset() {
+        let segments = three_segments();
+        let old = segments.load().last().clone();
+        segments.add_active(segment(20));
+        assert!(!segments.contains(&old));
+        segments.add_active(segment(30));
+        assert_eq!(base_offsets(segments.load().iter()), [0, 10, 20, 30]);
+    }
+
+    #[test]
+    fn a_trim_keeps_the_segment_of_the_recovery_point_and_the_active_one() {
+        for (offset, recovery_segment, removed) in [
+            (9, 20, &[][..]),
+            (10, 20, &[0]),
+            (20, 10, &[0]),
+            (99, 99, &[0, 10]),
+        ] {
+            let segments = three_segments();
+            assert_eq!(
+                base_offsets(&segments.remove_before(offset, recovery_segment)),
+                removed
+            );
+            assert_eq!(segments.count(), 3 - removed.len());
+        }
+    }
+
+    #[test]
+    fn a_truncation_removes_earlier_segments_only_if_the_log_starts_in_the_last() {
+        for (local_start, kept) in [(9, &[0, 10][..]), (10, &[10])] {
+            let segments = three_segments();
+            segments.truncate(10, local_start);
+            assert_eq!(base_offsets(segments.load().iter()), kept);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "compaction replaces the active segment")]
+    fn compaction_must_not_replace_the_active_segment() {
+        three_segments().replace_compacted(2, segment(10));
+    }
+
+    #[test]
+    fn a_failed_sync_is_not_repeated() {
+        let log = Fixture::new();
+        let sync = || {
+            log.segments
+                .sync_one(&log.context, log.segments.load().last())
+        };
+        log.disk.set_fault(SimFault {
+            sync_fails_after: Some(0),
+            ..SimFault::default()
+        });
+        assert!(sync().unwrap_err().is_failed_sync());
+        log.disk.set_fault(SimFault::default());
+        assert!(matches!(sync(), Err(StorageError::Offline { .. })));
+    }
+}

@@ -273,3 +273,57 @@ impl WriterState {
         self.written_ahead = end.position;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Role;
+    use crate::log::fixture::{Fixture, base_offsets};
+
+    #[test]
+    fn the_segments_of_a_failed_flush_precede_those_sealed_meanwhile() {
+        let log = Fixture::new();
+        log.append_and_roll();
+        let failed = log.writer.lock().take_unsynced();
+        log.append_and_roll();
+        let mut writer = log.writer.lock();
+        writer.restore_unsynced(failed);
+        let retried = writer.take_unsynced();
+        assert_eq!(base_offsets(&retried.segments), [0, 1, 2]);
+        writer.restore_unsynced(retried);
+        assert!(writer.take_unsynced().sync_dir);
+        assert!(!writer.take_unsynced().sync_dir);
+    }
+
+    #[test]
+    fn the_next_checkpoint_writes_the_state_of_a_failed_one() {
+        let log = Fixture::new();
+        log.append_and_roll();
+        let failed = log.writer.lock().take_unstored();
+        log.append_and_roll();
+        let mut writer = log.writer.lock();
+        writer.restore_unstored(failed);
+        let retried = writer.take_unstored();
+        assert_eq!(base_offsets(&retried.sealed), [0, 1]);
+        assert!(retried.epochs.is_some());
+        assert!(writer.take_unstored().epochs.is_none());
+    }
+
+    #[test]
+    fn readers_see_a_new_role_only_after_the_callback() {
+        let writer = Fixture::new().writer;
+        let check_unpublished = |before| assert_eq!(writer.role(), before);
+        writer.lock().lead(3, check_unpublished).unwrap();
+        assert_eq!(writer.role(), Role::Leader { epoch: 3 });
+        writer.lock().follow(4, check_unpublished).unwrap();
+        assert_eq!(writer.role(), Role::Follower { epoch: 4 });
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "was not published")]
+    fn hidden_epochs_must_be_published_before_the_lock_is_released() {
+        let log = Fixture::new();
+        log.append();
+        log.writer.lock().hide_epochs();
+    }
+}
