@@ -11,6 +11,7 @@ use crate::codec::{
     kind,
 };
 use crate::error::CodecError;
+use crate::modern::records::{self, MemberRecords, RecordKinds};
 use crate::modern::{
     Assignor, Expression, OwnedPartitions, Resolved, StateKey, encoded, shared_names,
 };
@@ -21,7 +22,6 @@ use super::{ConsumerGroup, MemberId};
 impl ConsumerGroup {
     /// The value of a record from the present state; `None` for a tombstone.
     pub(crate) fn value_of(&self, key: &StateKey) -> Option<Bytes> {
-        let part = &*key.part;
         match key.kind {
             kind::CONSUMER_GROUP => {
                 let value = GroupEpochValue {
@@ -30,10 +30,6 @@ impl ConsumerGroup {
                 };
                 Some(value.encode())
             }
-            kind::CONSUMER_TARGET => Some(self.target.epoch_record()),
-            kind::CONSUMER_MEMBER => Some(encoded(self.members.get(part)?.value().encode())),
-            kind::CONSUMER_CURRENT => Some(encoded(self.members.get(part)?.current().encode())),
-            kind::CONSUMER_TARGET_MEMBER => Some(encoded(self.target.member_record(part)?)),
             kind::CONSUMER_REGEX => {
                 let resolved = self.subscriptions.matched_by(&key.part)?;
                 let value = RegexValue {
@@ -43,25 +39,14 @@ impl ConsumerGroup {
                 };
                 Some(encoded(value.encode()))
             }
-            _ => None,
+            _ => records::value_of(key, &self.target, &self.members),
         }
     }
 
     /// The keys of all records that the group has.
     pub(crate) fn keys(&self) -> Vec<StateKey> {
-        let mut keys = vec![
-            StateKey::of_group(kind::CONSUMER_GROUP),
-            StateKey::of_group(kind::CONSUMER_TARGET),
-        ];
-        if self.has_old_partitions {
-            keys.push(StateKey::of_group(kind::CONSUMER_PARTITIONS));
-        }
-        for member_id in self.members.keys() {
-            keys.push(StateKey::of_part(kind::CONSUMER_MEMBER, member_id));
-            keys.push(StateKey::of_part(kind::CONSUMER_CURRENT, member_id));
-        }
-        let targets = self.target.members();
-        keys.extend(targets.map(|(id, _)| StateKey::of_part(kind::CONSUMER_TARGET_MEMBER, id)));
+        let old_partitions = self.has_old_partitions.then_some(kind::CONSUMER_PARTITIONS);
+        let mut keys = records::keys(old_partitions, &self.target, &self.members);
         let regexes = self.subscriptions.resolved.keys();
         keys.extend(regexes.map(|known| StateKey::of_part(kind::CONSUMER_REGEX, &known.regex)));
         keys
@@ -81,8 +66,6 @@ impl ConsumerGroup {
                 self.target.group_epoch = value.epoch;
                 self.target.metadata_hash = value.metadata_hash;
             }
-            (kind::CONSUMER_GROUP, None) => self.target.group_epoch = 0,
-            (kind::CONSUMER_TARGET, value) => self.target.restore_epoch(value)?,
             (kind::CONSUMER_MEMBER, Some(value)) => {
                 let value = MemberValue::decode(value)?;
                 // Check that the value can be encoded again.
@@ -90,20 +73,10 @@ impl ConsumerGroup {
                 let names = self.restored_names(value.topic_names.clone());
                 self.restored_member(part).restore_metadata(value, names);
             }
-            (kind::CONSUMER_MEMBER, None) => drop(self.members.remove(part)),
             (kind::CONSUMER_CURRENT, Some(value)) => {
                 let value = CurrentValue::decode(value)?;
                 self.restored_member(part).restore_current(&value);
             }
-            (kind::CONSUMER_CURRENT, None) => {
-                if let Some(member) = self.members.get_mut(part) {
-                    member.assigned = OwnedPartitions::new();
-                    member.revoking = OwnedPartitions::new();
-                    (member.epoch, member.previous_epoch) = (0, 0);
-                    member.state = MemberState::Stable;
-                }
-            }
-            (kind::CONSUMER_TARGET_MEMBER, value) => self.target.restore_member(part, value)?,
             (kind::CONSUMER_REGEX, Some(value)) => {
                 let value = RegexValue::decode(value)?;
                 let resolved = Resolved::restored(value.topics, value.timestamp_ms);
@@ -115,19 +88,13 @@ impl ConsumerGroup {
                 self.subscriptions.resolved.remove(&expression);
             }
             (kind::CONSUMER_PARTITIONS, value) => self.has_old_partitions = value.is_some(),
-            _ => {}
+            _ => records::restore(kind, part, value, &mut self.target, &mut self.members)?,
         }
         Ok(())
     }
 
     fn restored_member(&mut self, id: &str) -> &mut Member {
-        if !self.members.contains_key(id) {
-            let id: MemberId = id.into();
-            self.members.insert(id.clone(), Member::new(id));
-        }
-        self.members
-            .get_mut(id)
-            .expect("inserted above when it was missing")
+        records::restored_member(&mut self.members, id, Member::new)
     }
 
     fn restored_names(&self, names: Vec<String>) -> Arc<[Arc<str>]> {
@@ -142,8 +109,7 @@ impl ConsumerGroup {
 
     /// Called when all records were applied. Restores the assignments, and starts all sessions.
     pub(crate) fn finish_loading(&mut self, time: Time) {
-        let ids: Vec<MemberId> = self.members.keys().cloned().collect();
-        self.target.retain(|id| self.members.contains_key(id));
+        let ids = records::finish_loading(&mut self.target, &self.members);
         for id in &ids {
             self.restore_member(id);
             if let Some(member) = self.members.get_mut(id)
@@ -187,6 +153,31 @@ impl ConsumerGroup {
                 .filter(|(part, _)| !revoking.contains(part))
                 .collect()
         };
+    }
+}
+
+impl MemberRecords for Member {
+    const KINDS: RecordKinds = RecordKinds {
+        group: kind::CONSUMER_GROUP,
+        target: kind::CONSUMER_TARGET,
+        member: kind::CONSUMER_MEMBER,
+        current: kind::CONSUMER_CURRENT,
+        target_member: kind::CONSUMER_TARGET_MEMBER,
+    };
+
+    fn metadata_record(&self) -> Result<Bytes, CodecError> {
+        self.value().encode()
+    }
+
+    fn current_record(&self) -> Result<Bytes, CodecError> {
+        self.current().encode()
+    }
+
+    fn clear_current(&mut self) {
+        self.assigned = OwnedPartitions::new();
+        self.revoking = OwnedPartitions::new();
+        (self.epoch, self.previous_epoch) = (0, 0);
+        self.state = MemberState::Stable;
     }
 }
 

@@ -10,6 +10,7 @@ mod members;
 mod parts;
 mod pattern;
 mod pending_records;
+pub(crate) mod records;
 mod subscriptions;
 mod target;
 mod topics;

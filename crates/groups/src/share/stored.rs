@@ -9,14 +9,14 @@ use crate::codec::{
     ShareCurrentValue, ShareEpochValue, ShareMemberValue, ShareStatePartitionsValue, kind,
 };
 use crate::error::CodecError;
+use crate::modern::records::{self, MemberRecords, RecordKinds};
 use crate::modern::{Assignment, StateKey, encoded};
 
-use super::{Member, MemberId, ShareGroup};
+use super::{Member, ShareGroup};
 
 impl ShareGroup {
     /// The value of a record from the present state; `None` for a tombstone.
     pub(crate) fn value_of(&self, key: &StateKey) -> Option<Bytes> {
-        let part = &*key.part;
         match key.kind {
             kind::SHARE_GROUP => {
                 let value = ShareEpochValue {
@@ -25,31 +25,20 @@ impl ShareGroup {
                 };
                 Some(value.encode())
             }
-            kind::SHARE_TARGET => Some(self.target.epoch_record()),
-            kind::SHARE_MEMBER => Some(encoded(self.members.get(part)?.value().encode())),
-            kind::SHARE_CURRENT => Some(encoded(self.members.get(part)?.current().encode())),
-            kind::SHARE_TARGET_MEMBER => Some(encoded(self.target.member_record(part)?)),
             kind::SHARE_STATE_PARTITIONS if self.state_partitions.is_stored => {
                 Some(encoded(self.state_partitions.value().encode()))
             }
-            _ => None,
+            _ => records::value_of(key, &self.target, &self.members),
         }
     }
 
     /// The keys of all records that the group has.
     pub(crate) fn keys(&self) -> Vec<StateKey> {
-        let mut keys = vec![
-            StateKey::of_group(kind::SHARE_GROUP),
-            StateKey::of_group(kind::SHARE_TARGET),
-            StateKey::of_group(kind::SHARE_STATE_PARTITIONS),
-        ];
-        for member_id in self.members.keys() {
-            keys.push(StateKey::of_part(kind::SHARE_MEMBER, member_id));
-            keys.push(StateKey::of_part(kind::SHARE_CURRENT, member_id));
-        }
-        let targets = self.target.members();
-        keys.extend(targets.map(|(id, _)| StateKey::of_part(kind::SHARE_TARGET_MEMBER, id)));
-        keys
+        records::keys(
+            Some(kind::SHARE_STATE_PARTITIONS),
+            &self.target,
+            &self.members,
+        )
     }
 
     /// Applies a record from the log. Assignments are restored in [`Self::finish_loading`], when all
@@ -66,8 +55,6 @@ impl ShareGroup {
                 self.target.group_epoch = value.epoch;
                 self.target.metadata_hash = value.metadata_hash;
             }
-            (kind::SHARE_GROUP, None) => self.target.group_epoch = 0,
-            (kind::SHARE_TARGET, value) => self.target.restore_epoch(value)?,
             (kind::SHARE_MEMBER, Some(value)) => {
                 let value = ShareMemberValue::decode(value)?;
                 // Check that the value can be encoded again.
@@ -75,7 +62,6 @@ impl ShareGroup {
                 let names = self.shared_names(value.topic_names.clone());
                 self.restored_member(part).restore_metadata(value, names);
             }
-            (kind::SHARE_MEMBER, None) => drop(self.members.remove(part)),
             (kind::SHARE_CURRENT, Some(value)) => {
                 let value = ShareCurrentValue::decode(value)?;
                 let topics = value.assigned.iter().map(|(id, parts)| (*id, &**parts));
@@ -84,26 +70,17 @@ impl ShareGroup {
                 (member.epoch, member.previous_epoch) = (value.epoch, value.previous_epoch);
                 member.assigned = assigned;
             }
-            (kind::SHARE_CURRENT, None) => {
-                if let Some(member) = self.members.get_mut(part) {
-                    (member.epoch, member.previous_epoch) = (0, 0);
-                    member.assigned = Assignment::new();
-                }
-            }
-            (kind::SHARE_TARGET_MEMBER, value) => self.target.restore_member(part, value)?,
             (kind::SHARE_STATE_PARTITIONS, value) => {
                 let value = value.map(ShareStatePartitionsValue::decode).transpose()?;
                 self.state_partitions.restore(value);
             }
-            _ => {}
+            _ => records::restore(kind, part, value, &mut self.target, &mut self.members)?,
         }
         Ok(())
     }
 
     fn restored_member(&mut self, id: &str) -> &mut Member {
-        let id: MemberId = id.into();
-        let new = || Member::new(id.clone());
-        self.members.entry(id.clone()).or_insert_with(new)
+        records::restored_member(&mut self.members, id, Member::new)
     }
 
     /// Whether the group has no records.
@@ -115,14 +92,36 @@ impl ShareGroup {
 
     /// Called when all records were applied. Restores the assignments, and starts all sessions.
     pub(crate) fn finish_loading(&mut self, time: Time) {
-        let ids: Vec<MemberId> = self.members.keys().cloned().collect();
-        self.target.retain(|id| self.members.contains_key(id));
+        let ids = records::finish_loading(&mut self.target, &self.members);
         for id in &ids {
             if let Some(member) = self.members.get(id) {
                 self.subscriptions.add(&member.topic_names, None);
             }
             self.refresh_session(id, time);
         }
+    }
+}
+
+impl MemberRecords for Member {
+    const KINDS: RecordKinds = RecordKinds {
+        group: kind::SHARE_GROUP,
+        target: kind::SHARE_TARGET,
+        member: kind::SHARE_MEMBER,
+        current: kind::SHARE_CURRENT,
+        target_member: kind::SHARE_TARGET_MEMBER,
+    };
+
+    fn metadata_record(&self) -> Result<Bytes, CodecError> {
+        self.value().encode()
+    }
+
+    fn current_record(&self) -> Result<Bytes, CodecError> {
+        self.current().encode()
+    }
+
+    fn clear_current(&mut self) {
+        (self.epoch, self.previous_epoch) = (0, 0);
+        self.assigned = Assignment::new();
     }
 }
 

@@ -13,7 +13,7 @@ use crate::codec::streams::{
     CurrentValue, GroupValue, HeldTasks, KeyValue, TaskLists, decode, encode,
 };
 use crate::error::CodecError;
-use crate::modern::{MemberState, StateKey, encoded, rebalance_deadline_ms};
+use crate::modern::{MemberState, StateKey, encoded, rebalance_deadline_ms, records};
 
 /// The name of [`Basis::standby_replicas`] in the group's record.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
@@ -118,9 +118,7 @@ impl StreamsGroup {
     }
 
     fn restored_member(&mut self, id: &str) -> &mut Member {
-        self.members
-            .entry(id.into())
-            .or_insert_with_key(|id| Member::new(id.clone()))
+        records::restored_member(&mut self.members, id, Member::new)
     }
 
     /// Called when all records were applied. Restores the holders of tasks, and starts all sessions.
