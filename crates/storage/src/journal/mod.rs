@@ -9,7 +9,7 @@
 //!
 //! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files` and `upkeep` (preparing and freeing
 //! files), `drain` and `reserve` (write buffers), `open`, `replay`, `orphans` and `salvage` (after a crash), `preview` (for tools
-//! that only read). `journaled_log` is the interface to a log, whose side is in `log/durability/enrollment.rs`.
+//! that only read). `journaled_log` is the interface to a log, which enrolls in `log/durability/enrollment.rs`.
 //!
 //! A log starts to use the journal after a flush of at most 32 KiB, and stops after one of more than 64 KiB. Both
 //! thresholds are lower in a journal below 4 MiB. The journal starts with two files of up to 32 MiB, and deletes its

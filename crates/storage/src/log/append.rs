@@ -151,7 +151,7 @@ impl LogCore {
                 }
             }
             FlushPolicy::Interval(after) => {
-                self.durability.request_flush_after(&self.context, after)
+                self.durability.request_flush_after(&self.context, after);
             }
             FlushPolicy::Os => {}
         }

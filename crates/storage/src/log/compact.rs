@@ -469,7 +469,7 @@ impl<'a> Run<'a> {
         self.log
             .compacted
             .count_replacement(removes_tombstones, || {
-                self.log.segments.replace_compacted(old.len(), new)
+                self.log.segments.replace_compacted(old.len(), new);
             });
     }
 

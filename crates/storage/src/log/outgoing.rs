@@ -29,8 +29,8 @@ pub enum AppendMode {
         /// Epoch of the leader that sent them.
         leader_epoch: i32,
     },
-    /// This replica leads, and copies another cluster: see [`crate::LogCore::set_mirrored`]. Offsets are kept as by a follower, and the
-    /// batches get the leader epoch. Sequence numbers are recorded, and not checked.
+    /// This replica leads, and copies another cluster: see [`crate::LogCore::set_mirrored`]. Offsets are kept as by a follower,
+    /// and the batches get the leader epoch. Sequence numbers are recorded, and not checked.
     Mirror {
         /// The current leader epoch.
         leader_epoch: i32,

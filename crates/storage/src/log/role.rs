@@ -32,8 +32,8 @@ impl LogCore {
         self.writer.role()
     }
 
-    /// Marks the log as mirrored. A mirrored leader accepts only [`crate::AppendMode::Mirror`], and any other leader refuses that mode.
-    /// A refused append gets [`crate::record::RecordError::FencedLeaderEpoch`]. The mark is not stored.
+    /// Marks the log as mirrored. A mirrored leader accepts only [`crate::AppendMode::Mirror`], and any other leader refuses that
+    /// mode. A refused append gets [`crate::record::RecordError::FencedLeaderEpoch`]. The mark is not stored.
     pub fn set_mirrored(&self, is_mirrored: bool) {
         self.writer.lock().set_mirrored(is_mirrored);
     }

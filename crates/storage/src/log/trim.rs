@@ -193,7 +193,6 @@ impl LogCore {
     ) -> Result<i64> {
         let mut writer = self.writer.lock();
         self.context.check_open()?;
-
         let last = segments.last();
         let same = writer.next_offset() == checked_end && Arc::ptr_eq(last, writer.active());
         if same && writer.active().size() > 0 {

@@ -104,7 +104,7 @@ impl LogEnds {
         self.is_journaled()
     }
 
-    /// PublishedOffsets the log at `end`, after a truncation removed all records from `first_cut` on. Everything before
+    /// Ends the log at `end`, after a truncation removed all records from `first_cut` on. Everything before
     /// `end` is durable.
     pub(super) fn truncate(
         &mut self,
