@@ -42,6 +42,6 @@ pub fn read_or_zeros(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec
         }
     }
     let len = disk.open(path, OpenMode::Read)?.len()?;
-    tracing::warn!(target: LOG_TARGET,event = "file_damaged", path = %path.display(), "the disk cannot read the file, so it is treated as damaged");
+    tracing::warn!(target: LOG_TARGET, event = "file_damaged", path = %path.display(), "the disk cannot read the file, so it is treated as damaged");
     Ok(vec![0; len.min(limit) as usize])
 }

@@ -318,7 +318,8 @@ impl Recovery<'_> {
         StorageError::Damaged {
             path: self.dir.join(log_file_name(0)),
             position: 0,
-            reason: "the log had records, but its segments are missing (if its whole directory is missing, restore the directory or delete the topic)".to_owned(),
+            reason: "the log had records, but its segments are missing (if its whole directory is missing, restore the directory or delete the topic)"
+                .to_owned(),
         }
     }
 
