@@ -82,7 +82,7 @@ impl Cluster {
         true
     }
 
-    /// Waits until the other nodes that serve have the metadata of this one, at most for [`SPREAD_TIMEOUT`].
+    /// Waits until the other nodes that serve have the metadata of this one, at most for `SPREAD_TIMEOUT`.
     pub async fn until_spread(&self) {
         let request = PeerRequest::AwaitEntry(self.applied_index());
         self.ask_others(&request, SPREAD_TIMEOUT).await;

@@ -8,8 +8,8 @@ use dlog_broker_backup_tasks::{StoreResult, StoreTask};
 use dlog_broker_cluster::message::OPERATOR_KEY;
 use dlog_broker_cluster::status::Status;
 use dlog_broker_mirror::{MirrorQuestion, MirrorReply};
-use dlog_security::acl::{Acl, Operation, ResourceType};
 use dlog_security::AccessMode;
+use dlog_security::acl::{Acl, Operation, ResourceType};
 use dlog_view::why::Explanation;
 use serde::{Deserialize, Serialize};
 

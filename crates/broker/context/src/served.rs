@@ -8,7 +8,7 @@ const fn served(api: ApiKey, min: i16, max: i16) -> Served {
     Served { api, min, max }
 }
 
-/// Everything that is served, by API key. A handler is added to [`dlog_broker_records::dispatch`] and here together.
+/// Everything that is served, by API key. Add an API here and to the `dispatch` module of the crate that handles it.
 pub static SERVED: &[Served] = &[
     served(ApiKey::Produce, 3, 13),
     served(ApiKey::Fetch, 4, 18),

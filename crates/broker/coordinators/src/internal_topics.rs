@@ -24,7 +24,7 @@ pub const ALL: [&str; 3] = [
     ShareStateKind::TOPIC,
 ];
 
-/// The topic of the probe's records; see [`dlog_broker_monitoring::probe`].
+/// The topic of the probe's records. The probe is in `dlog-broker-monitoring`.
 pub const PROBE_TOPIC: &str = dlog_backup::recovered_metadata::PROBE_TOPIC;
 
 /// The client id of the probe.

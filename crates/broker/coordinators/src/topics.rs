@@ -218,7 +218,7 @@ impl CoordinatorState {
         })
     }
 
-    /// Applies settings that were read again; see [`dlog_broker::Broker::reload`].
+    /// Applies settings that were read again; see `Broker::reload`.
     pub fn give_settings(self: &Arc<Self>, given: &StaticConfigs) -> Reloaded {
         let reloaded = self.current_settings.give(|| self.image(), given);
         reconcile::settings_of_logs(self);

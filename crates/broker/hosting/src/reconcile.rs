@@ -111,7 +111,7 @@ async fn apply_changes(state: Arc<HostState>) {
     }
 }
 
-/// As [`topic`], from async code.
+/// As `topic`, from async code.
 pub async fn now(state: &Arc<HostState>, id: Uuid) {
     let reconciling = state.clone();
     // Only a runtime that shuts down drops blocking work.
@@ -150,7 +150,7 @@ pub(crate) fn topic(state: &Arc<HostState>, id: Uuid) {
     apply_settings(state, &name);
 }
 
-/// As [`apply_role`], for all partitions of a topic on this node. The caller holds the lock of its name.
+/// As `apply_role`, for all partitions of a topic on this node. The caller holds the lock of its name.
 pub fn apply_roles(state: &Arc<HostState>, image: &MetadataImage, id: Uuid) {
     let hosted = state.partitions.topic_by_id(id);
     if let (Some(topic), Some(hosted)) = (image.topic_by_id(id), hosted) {

@@ -1,8 +1,8 @@
 //! The certificates of this node: for its clients, and for the other nodes.
 //!
 //! *New files are taken only as a whole: key, certificate and authorities must fit, and nothing may have expired. Otherwise the old
-//! ones stay in use.* So files can be replaced one after the other. The other nodes must fit, too: see [`rotation`], and
-//! [`PortTls::take_new`] for the one exception.
+//! ones stay in use.* So files can be replaced one after the other. The other nodes must fit, too: see `rotation`, and
+//! `PortTls::take_new` for the one exception.
 
 mod rotation;
 

@@ -155,7 +155,7 @@ fn is_own_name(name: &str) -> bool {
     number.is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The configuration that a [`dlog_broker::Broker`] is started with.
+/// The configuration that a `Broker` is started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// Folder of all data; created when missing, owned by one process at a time.

@@ -1,6 +1,6 @@
 //! Levels of loggers that can be changed while the server runs, as Kafka's tools do it (KIP-412).
 //!
-//! The program that sets up logging implements [`Loggers`] and sets [`dlog_broker_context::BrokerState::loggers`].
+//! The program that sets up logging implements [`Loggers`] and sets `BrokerState::loggers`.
 //! Without that, no loggers are listed. Changes end with the process, as in Kafka.
 
 use std::fmt::Debug;

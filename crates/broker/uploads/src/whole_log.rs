@@ -19,7 +19,7 @@ pub struct WholeLog<'a> {
     local_start: i64,
 }
 
-/// The result of [`WholeLog::next_record`].
+/// The result of `WholeLog::next_record`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NextRecord {
     /// The record, with its timestamp in Unix ms if that is known.

@@ -1,7 +1,7 @@
 //! `dlog consume`: records of topics to standard output.
 //!
-//! [`reading`] chooses partitions itself, [`member`] gets them from a group, and [`worker`] gets single records from a share
-//! group. All pass their records to an [`Output`]. [`exec`] runs a command for each record instead.
+//! `reading` chooses partitions itself, `member` gets them from a group, and `worker` gets single records from a share
+//! group. All pass their records to an `Output`. `exec` runs a command for each record instead.
 //!
 //! Invariants: without `--follow` it ends at the ends that the partitions had when it began; when a
 //! broker goes away and comes back, no record is lost or printed twice.

@@ -79,7 +79,7 @@ pub struct RecordRange {
 impl RecordRange {
     /// The size at which a range without a fixed end is cut off.
     pub const MAX_BYTES: usize = 16 << 20;
-    /// As `to`, this requests a [check of the disk](dlog_broker_hosting::repair::peer_check). Earlier releases read the whole log.
+    /// As `to`, this requests a check of the disk. Earlier releases read the whole log.
     pub const LOG_END: i64 = i64::MAX;
     /// Time limit for reading a range.
     pub const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);

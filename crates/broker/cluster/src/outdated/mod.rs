@@ -8,16 +8,16 @@
 //!
 //! - The answer of the controller is enough: it has all committed entries.
 //! - Without a controller, one other voter may not have the entry that proves it. So all voters are asked, and those
-//!   that do not answer are waited for shortly ([`OTHER_ANSWERS_TIMEOUT`]). Answers of one round are of different
+//!   that do not answer are waited for shortly (`OTHER_ANSWERS_TIMEOUT`). Answers of one round are of different
 //!   moments, and the nodes may be writing. So entries count as missing on a node only if they were committed before
-//!   the node was asked ([`conclude`]).
+//!   the node was asked (`conclude`).
 //! - A majority may have been restored, each node from a backup of another time. None of these folders may be used for
 //!   votes. The node with the newest metadata stops, and its error says how to continue with them ([`Verdict::Split`]).
 //!   The others wait for it.
 //! - When a majority of restored nodes has a controller already, it lacks entries that a newer folder knows to be
 //!   committed, or has others in their place. Checksums of the metadata at the same entry show that. A refused change would
 //!   prove nothing: all nodes refuse it alike.
-//! - When no other node answers, the node votes after [`FIRST_ANSWER_TIMEOUT`]: the others may be unable to answer, but
+//! - When no other node answers, the node votes after `FIRST_ANSWER_TIMEOUT`: the others may be unable to answer, but
 //!   able to ask. A node that votes alone does not wait. Should the folder be outdated all the same, the controller
 //!   notices when the node registers ([`Runs::has_forgotten`]), and the node leaves the in-sync replicas.
 //!

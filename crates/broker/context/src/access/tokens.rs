@@ -4,7 +4,7 @@
 //! # Invariants
 //! - A source that cannot be read, or that has no key set, changes nothing: the last keys stay in use.
 //! - Only keys from the configured source are in use. A change of the setting drops the others.
-//! - Clients cause at most one download in [`DEMAND_INTERVAL`].
+//! - Clients cause at most one download in `DEMAND_INTERVAL`.
 
 use std::path::Path;
 use std::sync::Arc;

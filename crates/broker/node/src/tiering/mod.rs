@@ -5,7 +5,7 @@
 //! * `stale`: which leaders must compare their logs with the store.
 //! * `offsets`: the offsets and times of a log with offloaded records.
 //!
-//! *No rule does I/O or imports from another module*, so each layer can ask. [`dlog_broker_uploads::Remote`] does the work that needs the
+//! *No rule does I/O or imports from another module*, so each layer can ask. `dlog-broker-uploads` does the work that needs the
 //! store or a manifest.
 
 mod changes;
