@@ -204,6 +204,7 @@ impl BrokerConfig {
     }
 
     /// Whether there is a peer port with TLS.
+    #[doc(hidden)]
     pub fn has_peer_tls(&self) -> bool {
         let security = BrokerValues::given(&self.settings).security.peer_security;
         self.peer.is_some() && matches!(&*security, MIGRATE | "tls")

@@ -10,7 +10,7 @@
 //! |---|---|---|
 //! | 1. refuse the request, or whole topics | `refusals` | |
 //! | 2. check and append each batch | `append` | `replicas`, `check` |
-//! | 3. wait for the disk and the followers | `pending` | `replica_timeout`, `doubts` |
+//! | 3. wait for the disk and the followers | `pending` | `replica_timeout`, `deposed_leader` |
 //! | 4. encode the answer | `response` | |
 
 mod append;
