@@ -4,6 +4,8 @@
 mod linux;
 #[allow(dead_code, reason = "Linux compiles it too")]
 mod portable;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod startup_pages;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +13,11 @@ use std::path::{Path, PathBuf};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::{LIMITS_MAPPINGS, anonymous_file, end_with_parent, is_clock_synchronized};
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
-pub use portable::{LIMITS_MAPPINGS, anonymous_file, end_with_parent, is_clock_synchronized};
+pub use portable::{
+    LIMITS_MAPPINGS, anonymous_file, end_with_parent, is_clock_synchronized, release_startup_pages,
+};
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub use startup_pages::release_startup_pages;
 
 /// The name of this machine.
 pub fn host_name() -> String {

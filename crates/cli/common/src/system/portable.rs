@@ -32,3 +32,7 @@ pub fn end_with_parent() -> io::Result<()> {
 pub fn is_clock_synchronized() -> Option<bool> {
     None
 }
+
+pub fn release_startup_pages() -> io::Result<()> {
+    Ok(())
+}

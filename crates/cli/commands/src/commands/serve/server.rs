@@ -66,6 +66,9 @@ impl Server {
         let grpc = grpc::serve(grpc_port, &broker).await;
         state.set_health(Health::Ready);
         let registry = registry::serve(registry_port, &state, &broker);
+        if let Err(error) = dlog_cli_common::system::release_startup_pages() {
+            tracing::debug!(%error, "the pages that only startup used remain mapped");
+        }
         let page = config.http.filter(|_| config.console.reach != Reach::Off);
         Ok(Self {
             page: url(console.as_ref(), page),
