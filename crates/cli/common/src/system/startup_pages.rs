@@ -26,29 +26,32 @@ pub fn release_startup_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// The read-only mappings of a file whose pages all equal the file. Relocations and a debugger's breakpoints make pages differ.
+/// The read-only mappings of an executable whose pages all equal the file, up to and including its code.
+///
+/// Relocated data follows the code, and is read-only too. It is excluded by its position, because emulators such as QEMU report no
+/// private pages for it. A debugger's breakpoints modify the code itself.
 fn unmodified_ranges(smaps: impl BufRead, path: &str) -> io::Result<Vec<Range<usize>>> {
-    let (mut ranges, mut candidate, mut has_found_file) = (Vec::new(), None, false);
+    let (mut ranges, mut candidate, mut is_code) = (Vec::new(), None, false);
     for line in smaps.lines() {
         let line = line?;
         let mut fields = line.split_ascii_whitespace();
         let (first, second) = (fields.next().unwrap_or_default(), fields.next());
         if let Some(range) = address_range(first) {
-            let is_of_file = line.ends_with(path);
-            // The mappings of an executable are adjacent. Thousands of indexes may follow.
-            if has_found_file && !is_of_file {
-                break;
-            }
-            has_found_file = is_of_file;
-            candidate = (is_of_file && matches!(second, Some("r--p" | "r-xp"))).then_some(range);
+            let permissions = second.filter(|_| line.ends_with(path));
+            is_code = permissions == Some("r-xp");
+            candidate = (is_code || permissions == Some("r--p")).then_some(range);
         } else if ["Anonymous:", "Swap:"].contains(&first) && second != Some("0") {
             candidate = None;
         } else if first == "VmFlags:" {
             // This is the last field of a mapping.
             ranges.extend(candidate.take());
+            if is_code {
+                return Ok(ranges);
+            }
         }
     }
-    Ok(ranges)
+    // Without a mapping of code, the layout is unknown.
+    Ok(Vec::new())
 }
 
 fn address_range(text: &str) -> Option<Range<usize>> {
@@ -60,22 +63,27 @@ fn address_range(text: &str) -> Option<Range<usize>> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_read_only_mappings_without_private_pages_are_released() {
-        let mappings = [
-            ("1000-2000 r--p 0 fe:00 7 /lib/ld.so", 0, 0),
-            ("2000-3000 r--p 0 fe:00 9 /my bin/dlog", 0, 0),
-            ("3000-5000 r-xp 0 fe:00 9 /my bin/dlog", 0, 0),
-            ("5000-6000 r--p 0 fe:00 9 /my bin/dlog", 4, 0),
-            ("6000-7000 r--p 0 fe:00 9 /my bin/dlog", 0, 4),
-            ("7000-8000 rw-p 0 fe:00 9 /my bin/dlog", 0, 0),
-            ("8000-9000 r-xp 0 00:00 0", 0, 0),
-        ];
-        let smaps = mappings.map(|(head, anonymous, swap)| {
-            format!("{head}\nRss: 4 kB\nAnonymous: {anonymous} kB\nSwap: {swap} kB\nVmFlags: rd\n")
+    /// The starts of the released mappings. Each mapping has its permissions, its file, and its anonymous and swapped kB.
+    fn released(mappings: &[(&str, &str, u32, u32)]) -> Vec<usize> {
+        let smaps = mappings.iter().enumerate().map(|(at, (mode, file, anonymous, swap))| {
+            let end = at + 1;
+            format!("{at}-{end} {mode} 0 fe:00 9 {file}\nAnonymous: {anonymous} kB\nSwap: {swap} kB\nVmFlags: rd\n")
         });
-        let ranges = unmodified_ranges(smaps.concat().as_bytes(), "/my bin/dlog");
-        assert_eq!(ranges.unwrap(), [0x2000..0x3000, 0x3000..0x5000]);
+        let smaps: String = smaps.collect();
+        let ranges = unmodified_ranges(smaps.as_bytes(), "/my bin/dlog").unwrap();
+        ranges.iter().map(|it| it.start).collect()
+    }
+
+    #[test]
+    fn only_unmodified_mappings_up_to_the_code_are_released() {
+        let own = |mode, anonymous, swap| (mode, "/my bin/dlog", anonymous, swap);
+        let (constants, code) = (own("r--p", 0, 0), own("r-xp", 0, 0));
+        let (library, relocated) = (("r-xp", "/lib/ld.so", 0, 0), constants);
+        assert_eq!(released(&[library, constants, code, relocated]), [1, 2]);
+        assert_eq!(released(&[own("rw-p", 0, 0), code]), [1]);
+        assert_eq!(released(&[constants, own("r-xp", 4, 0), relocated]), [0]);
+        assert_eq!(released(&[constants, own("r-xp", 0, 4), relocated]), [0]);
+        assert!(released(&[constants, ("r-xp", "", 0, 0), relocated]).is_empty());
     }
 
     #[test]
