@@ -30,6 +30,7 @@ const MOVED: &[(&str, &str)] = &[
     ("dlog_broker_node::disk_space", "dlog_broker::guard"),
     ("dlog_broker_node::partitions::directories", "dlog_broker::partitions::folders"),
     ("dlog_broker_node::run_history", "dlog_broker::runs"),
+    ("dlog_broker_records::net::peer", "dlog_broker::opening::port"),
     ("dlog_broker_records::net", "dlog_broker::net"),
     ("dlog_broker_records", "dlog_broker::api"),
     ("dlog_broker_uploads", "dlog_broker::remote"),

@@ -96,7 +96,7 @@ impl Receiver {
                 }
             }
         }
-        tracing::debug!(topic = %self.topic, received, "all batches came back");
+        tracing::debug!(target: "dlog::commands::bench::e2e", topic = %self.topic, received, "all batches came back");
         Ok((latencies, last))
     }
 }
