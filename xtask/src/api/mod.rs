@@ -132,9 +132,9 @@ fn broken_items<'a>(
 
 /// The new paths below `prefix` that `accepted` does not cover: those that are documented, and hidden ones directly in a module.
 ///
-/// Hidden types may gain members, because a method or field must be public for another internal crate to use it.
+/// Methods and fields that rustdoc does not show may be added, because they must be public for another internal crate to use them.
 fn added_items<'a>(
-    released: &BTreeSet<String>,
+    released: &'a BTreeSet<String>,
     now: &'a Listings,
     prefix: &str,
     accepted: &str,
@@ -145,11 +145,16 @@ fn added_items<'a>(
         parent.is_some_and(|(parent, _)| now.all.contains(&format!("{parent} is a module")))
     };
     let lines = now.all.iter().filter(is_in_module).chain(&now.documented);
-    let paths = lines.map(|line| parts(line).0);
-    paths
-        .filter(|path| {
-            path.starts_with(prefix) && !old.contains(path) && !is_exempt(accepted, path)
-        })
+    let items = lines
+        .map(|line| parts(line).0)
+        .filter(|path| !old.contains(path));
+    // A trait implementation is listed under the path of its type.
+    let new_lines = now.documented.difference(released).map(|line| parts(line));
+    let implementers =
+        new_lines.filter_map(|(path, promise)| promise.starts_with("impl").then_some(path));
+    items
+        .chain(implementers)
+        .filter(|path| path.starts_with(prefix) && !is_exempt(accepted, path))
         .collect()
 }
 

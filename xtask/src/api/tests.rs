@@ -149,11 +149,15 @@ fn compatible_changes_pass() {
 }
 
 #[test]
-fn new_items_are_refused_unless_they_are_accepted_or_members_of_hidden_types() {
-    let released = lines_of("pub struct Shown; pub mod m { pub struct S; }", "", "");
+fn new_items_are_refused_unless_they_are_accepted_or_hidden_members() {
+    let released = lines_of(
+        "pub struct Shown; pub struct Derives; pub mod m { pub struct S; }",
+        "",
+        "",
+    );
     let mut index = index_of(
         "pub struct Shown; impl Shown { pub fn new() {} #[doc(hidden)] pub fn hidden() {} }
-         pub fn accepted() {}
+         #[derive(Clone)] pub struct Derives; pub fn accepted() {}
          #[doc(hidden)] pub mod m { pub use dlog_y::*; }",
         "pub struct S; impl S { pub fn new() {} } pub fn leaked() {}",
     );
@@ -163,7 +167,7 @@ fn new_items_are_refused_unless_they_are_accepted_or_members_of_hidden_types() {
     let now = Listings { all, documented };
     assert_eq!(
         added_items(&released, &now, "dlog_x::", "dlog_x::accepted"),
-        ["dlog_x::Shown::new", "dlog_x::m::leaked"].into()
+        ["dlog_x::Derives", "dlog_x::Shown::new", "dlog_x::m::leaked"].into()
     );
 }
 
