@@ -8,7 +8,6 @@ use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::names::{self, COMPLETE};
 use dlog_remote::{Backup, BackupKind, BackupPart, PartEntry, PartitionCopy, Piece, object};
-use dlog_sort::ColdSort;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -88,7 +87,7 @@ impl Archive {
         mut partitions: Vec<PartitionCopy>,
     ) -> Result<Backup> {
         names::check_part(&new.name)?;
-        partitions.cold_sort_by_key(|copy| copy.id);
+        partitions.sort_by_key(|copy| copy.id);
         let size_bytes = partitions.iter().map(PartitionCopy::size_bytes).sum();
         let has_released = partitions.iter().any(PartitionCopy::has_released);
         // A copy has all its objects, also those with the name of another cluster.
@@ -300,7 +299,7 @@ impl Archive {
                 Err(error) => list.unusable.push((folder.name, error.to_string())),
             }
         }
-        list.backups.cold_sort_by_key(|backup| backup.created_ms);
+        list.backups.sort_by_key(|backup| backup.created_ms);
         Ok(list)
     }
 

@@ -3,7 +3,6 @@
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{PartitionCopy, TopicFacts, names};
-use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -81,7 +80,7 @@ pub async fn list(
         }
     });
     let mut described: Vec<_> = described.collect();
-    described.cold_sort_by(|a, b| (&a.name, a.last_copied_ms).cmp(&(&b.name, b.last_copied_ms)));
+    described.sort_by(|a, b| (&a.name, a.last_copied_ms).cmp(&(&b.name, b.last_copied_ms)));
     Ok(described)
 }
 

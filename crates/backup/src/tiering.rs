@@ -8,7 +8,6 @@ use dlog_remote::{
     Content, DeletedMark, Manifest, PartitionId, RemoteSegment, SegmentFooter, SegmentName,
     StoreMark, StoredSegment, names,
 };
-use dlog_sort::ColdSort;
 use uuid::Uuid;
 
 use crate::archive::{Archive, all};
@@ -226,7 +225,7 @@ impl Archive {
     /// The sound lost manifests among these objects, the oldest first.
     async fn read_lost(&self, objects: &[Listed]) -> Result<Vec<Manifest>> {
         let mut objects: Vec<_> = objects.iter().filter(|it| is_lost(it)).collect();
-        objects.cold_sort_by_key(|it| it.written_ms);
+        objects.sort_by_key(|it| it.written_ms);
         let mut manifests = Vec::new();
         for object in objects {
             match self.read::<Manifest>(&object.name).await {

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_sort::ColdSort;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -557,7 +556,7 @@ fn read_settings(
             is_set: is_set(config.config_source),
         }));
     }
-    settings.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    settings.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(settings)
 }
 
@@ -595,10 +594,10 @@ fn spread(topic: &TopicInfo, brokers: &[BrokerInfo], count: usize) -> Vec<(i32, 
     for partition in &topic.partitions {
         // Keep in-sync replicas first. Otherwise a smaller number of replicas could keep only those that lack records.
         let mut replicas = partition.replicas.clone();
-        replicas.cold_sort_by_key(|node| (!partition.in_sync.contains(node), !is_there(node)));
+        replicas.sort_by_key(|node| (!partition.in_sync.contains(node), !is_there(node)));
         replicas.truncate(count);
         // Restore the old order, because the first replica is the preferred leader.
-        replicas.cold_sort_by_key(|node| partition.replicas.iter().position(|old| old == node));
+        replicas.sort_by_key(|node| partition.replicas.iter().position(|old| old == node));
         for node in &replicas {
             *load.entry(*node).or_default() += 1;
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
-use dlog_sort::ColdSort;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
@@ -320,7 +319,7 @@ impl Client {
                 .filter(|address| !failed.contains(address))
                 .collect();
             // A degraded node accepts a connection, and ends it at the first request. So the addresses take turns.
-            addresses.cold_sort_by_key(|address| cache.opened.iter().position(|it| it == address));
+            addresses.sort_by_key(|address| cache.opened.iter().position(|it| it == address));
             addresses
         };
         self.first_of(&addresses).await
@@ -585,7 +584,7 @@ impl Client {
             .iter()
             .map(|topic| info(topic, ""))
             .collect::<Result<Vec<_>>>()?;
-        topics.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
 
@@ -630,7 +629,7 @@ impl Client {
                 rack: broker.rack.as_ref().map(ToString::to_string),
             })
             .collect();
-        brokers.cold_sort_by_key(|broker| broker.id);
+        brokers.sort_by_key(|broker| broker.id);
         Ok(ClusterInfo {
             id: answer.cluster_id.map(|id| id.to_string()),
             controller: answer.controller_id.0,
@@ -757,7 +756,7 @@ fn info(topic: &MetadataResponseTopic, asked: &str) -> Result<TopicInfo> {
             in_sync: ids(&partition.isr_nodes),
         })
         .collect();
-    partitions.cold_sort_by_key(|partition| partition.index);
+    partitions.sort_by_key(|partition| partition.index);
     Ok(TopicInfo {
         name,
         id: topic.topic_id,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_protocol::{FieldError, FieldReader};
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -131,7 +130,7 @@ impl Client {
             list(coordinator, &connection, &request).await
         };
         let mut listed = self.each_broker(ask).await?.concat();
-        listed.cold_sort_by(|a, b| a.group.cmp(&b.group));
+        listed.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(listed)
     }
 
@@ -462,7 +461,7 @@ async fn share_group(coordinator: &Connection, group: &str) -> Result<GroupInfo>
         }
     });
     let mut members: Vec<GroupMember> = members.collect();
-    members.cold_sort_by(|a, b| a.member_id.cmp(&b.member_id));
+    members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
     Ok(GroupInfo {
         group: found.group_id.to_string(),
         kind: "share",
@@ -493,7 +492,7 @@ fn of_consumer_group(found: DescribedGroup) -> GroupInfo {
         target: Some(partitions(&member.target_assignment)),
     });
     let mut members: Vec<GroupMember> = members.collect();
-    members.cold_sort_by(|a, b| a.member_id.cmp(&b.member_id));
+    members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
     GroupInfo {
         group: found.group_id.to_string(),
         kind: "consumer",
@@ -536,7 +535,7 @@ fn of_classic_group(found: describe_groups_response::DescribedGroup) -> GroupInf
         target: None,
     });
     let mut members: Vec<GroupMember> = members.collect();
-    members.cold_sort_by(|a, b| a.member_id.cmp(&b.member_id));
+    members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
     GroupInfo {
         group: found.group_id.to_string(),
         kind: "classic",

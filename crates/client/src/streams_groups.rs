@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_protocol::newer::streams::{DescribeRequest, DescribedGroup, TaskIds};
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
@@ -107,7 +106,7 @@ pub(crate) async fn streams_group(coordinator: &Connection, group: &str) -> Resu
         target: Some(partitions(&it.target.active)),
     });
     let mut members: Vec<GroupMember> = members.collect();
-    members.cold_sort_by(|a, b| a.member_id.cmp(&b.member_id));
+    members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
     Ok(GroupInfo {
         group: found.group_id,
         kind: "streams",

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -117,7 +116,7 @@ impl Client {
             Ok(listed.collect::<Vec<_>>())
         };
         let mut listed = self.each_broker(ask).await?.concat();
-        listed.cold_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         Ok(listed)
     }
 
@@ -249,7 +248,7 @@ pub(crate) async fn producers_at(
             transaction_start: Some(producer.current_txn_start_offset).filter(|at| *at >= 0),
         })
         .collect();
-    producers.cold_sort_by_key(|producer| producer.producer_id);
+    producers.sort_by_key(|producer| producer.producer_id);
     Ok(producers)
 }
 

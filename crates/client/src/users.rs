@@ -4,7 +4,6 @@ use bytes::Bytes;
 use dlog_env::Random;
 use dlog_security::scram::{Iterations, ScramMechanism, new_salt, salted_password};
 use dlog_security::{Secret, UserName};
-use dlog_sort::ColdSort;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -66,7 +65,7 @@ impl Client {
                 mechanisms,
             });
         }
-        users.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        users.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(users)
     }
 

@@ -4,7 +4,6 @@
 
 use std::collections::HashSet;
 
-use dlog_sort::ColdSort;
 use serde_json::{Map, Value, json};
 
 use crate::content::Content;
@@ -109,7 +108,7 @@ fn canonical(value: &Value) -> Option<Value> {
         Value::Array(items) => {
             let mut items: Vec<_> = items.iter().filter_map(canonical).collect();
             // The sort is stable, so rules keep their order.
-            items.cold_sort_by(|one, other| one.as_str().cmp(&other.as_str()));
+            items.sort_by(|one, other| one.as_str().cmp(&other.as_str()));
             (!items.is_empty()).then(|| items.into())
         }
         Value::Object(fields) => {

@@ -12,8 +12,6 @@
 
 use std::collections::BTreeSet;
 
-use dlog_sort::ColdSort;
-
 use crate::checkpoint::{Checkpoint, Found};
 use crate::disk::DirEntry;
 use crate::epoch_check::EpochCheck;
@@ -151,7 +149,7 @@ fn sort_files(
             })
         })
         .collect();
-    segments.cold_sort_by_key(|segment| segment.base_offset);
+    segments.sort_by_key(|segment| segment.base_offset);
     let bases: BTreeSet<i64> = segments.iter().map(|segment| segment.base_offset).collect();
     let snapshots: Vec<i64> = snapshots(files, checkpoint).collect();
     let leftovers = files

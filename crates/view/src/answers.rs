@@ -3,7 +3,6 @@
 //! *Nodes of different releases exchange these types.* `tests/messages` says how they may change.
 
 use dlog_security::acl::{Operation, ResourceType};
-use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -123,7 +122,7 @@ impl Connected {
     /// Puts the busiest clients first.
     pub fn sort(&mut self) {
         let busy = |client: &ConnectedClient| client.received_per_s + client.sent_per_s;
-        self.clients.cold_sort_by(|one, other| {
+        self.clients.sort_by(|one, other| {
             let busier = busy(other).total_cmp(&busy(one));
             busier.then_with(|| (one.node, one.connection).cmp(&(other.node, other.connection)))
         });

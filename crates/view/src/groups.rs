@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
-
 use crate::figures::{GroupFigures, GroupLag, Lag};
 use crate::reading::{Contact, Reading, Readings};
 use crate::snapshot::Facts;
@@ -48,7 +46,7 @@ pub(crate) fn merge(
     let read = |node: &i32| Some((*node, &**readings.reading(*node)?));
     let mut read: Vec<(i32, &Reading)> = nodes.iter().filter_map(read).collect();
     // A group that has moved is in two readings. The newer one replaces the older.
-    read.cold_sort_by_key(|(node, reading)| {
+    read.sort_by_key(|(node, reading)| {
         (readings.contact(*node) == Contact::Answers, reading.at_ms)
     });
     let has_all_lags =

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
-use dlog_sort::ColdSort;
 
 use crate::condition::Condition;
 use crate::figures::Lag;
@@ -93,7 +92,7 @@ impl Snapshot {
             ..Self::default()
         };
         let topics = &mut snapshot.topics;
-        topics.cold_sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
+        topics.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
         // The groups of a dead node have moved to other nodes, unless their partition has no leader.
         let offsets = snapshot.topic(OFFSETS_TOPIC);
         let have_moved = offsets.is_none_or(|topic| topic.health.without_leader == 0);
@@ -165,7 +164,7 @@ fn readers(groups: &[GroupSummary]) -> HashMap<Arc<str>, Vec<(usize, Lag)>> {
         }
     }
     for of_topic in readers.values_mut() {
-        of_topic.cold_sort_by_key(|(_, lag)| std::cmp::Reverse((lag.age_ms, lag.records)));
+        of_topic.sort_by_key(|(_, lag)| std::cmp::Reverse((lag.age_ms, lag.records)));
     }
     readers
 }

@@ -6,7 +6,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 
 /// A younger transaction never counts as hanging. Reports of different nodes are some time apart.
@@ -130,7 +129,7 @@ impl Transactions {
                     .insert((group.clone(), partition.0.clone()));
             }
         }
-        open.cold_sort_by_key(|it| Reverse(it.age_ms()));
+        open.sort_by_key(|it| Reverse(it.age_ms()));
         let reported: BTreeSet<_> = answers().flat_map(|it| &it.complete_shards).collect();
         let has_all_coordinators = reported.len() >= shards;
         let are_whole = reports

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_sort::ColdSort;
 use dlog_storage::record::{Batch, Record, RecordError};
 use kafka_protocol::messages::ShareFetchResponse;
 use kafka_protocol::messages::share_acknowledge_request::{
@@ -233,7 +232,7 @@ impl Deliveries {
 
 /// Sorts the ranges, and drops those that are invalid or overlap an earlier one. All offsets are then in `0..i64::MAX`.
 fn disjoint(mut ranges: Vec<AcquiredRecords>) -> Vec<AcquiredRecords> {
-    ranges.cold_sort_by_key(|range| range.first_offset);
+    ranges.sort_by_key(|range| range.first_offset);
     let mut next = 0;
     ranges.retain(|range| {
         let is_valid = next <= range.first_offset

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use dlog_protocol::newer::share::{Acknowledged, AcknowledgementBatch};
 use dlog_protocol::newer::share_acknowledge::RejectReason;
-use dlog_sort::ColdSort;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::{Mutex, oneshot};
 
@@ -144,7 +143,7 @@ impl AcknowledgementQueue {
             }
         }
         // The sort is stable, so a renewal stays before the end of its delivery.
-        sendable.cold_sort_by_key(|it| (it.range.partition, it.range.offsets));
+        sendable.sort_by_key(|it| (it.range.partition, it.range.offsets));
         for one in self.send(&mut session, sendable).await {
             self.send(&mut session, vec![one]).await;
         }

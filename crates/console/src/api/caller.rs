@@ -16,7 +16,6 @@ use dlog_registry::Registry;
 use dlog_security::Principal;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::http::{HttpLogin, Refusal};
-use dlog_sort::ColdSort;
 use dlog_view::answers::{Ahead, Position};
 use tokio::sync::MutexGuard;
 
@@ -232,7 +231,7 @@ impl Caller {
             .filter(|it| self.sees_topic(&it.name))
             .cloned()
             .collect();
-        topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
         topics
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use dlog_metadata::PartitionImage;
-use dlog_sort::ColdSort;
 use dlog_view::events::{Event, Failover, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +138,7 @@ pub(super) async fn list(caller: Caller, Params(query): Params<PageQuery>) -> Js
 
 fn row(event: Event) -> EventRow {
     let mut topics: Vec<_> = event.topics.iter().collect();
-    topics.cold_sort_by_key(|(name, count)| (name.starts_with("__"), Reverse(**count)));
+    topics.sort_by_key(|(name, count)| (name.starts_with("__"), Reverse(**count)));
     EventRow {
         kind: event.kind,
         entry: event.entries.0.into(),

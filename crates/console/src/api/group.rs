@@ -10,7 +10,6 @@ use dlog_client::{
     Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, StreamsTasks,
 };
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use dlog_view::answers::{Ahead, Position};
 use dlog_view::figures::Lag;
 use serde::{Deserialize, Serialize};
@@ -205,7 +204,7 @@ pub(super) async fn read(
         let committed = offsets.get(key).copied();
         rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }
-    rows.cold_sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
+    rows.sort_by_key(|(lag, _)| Reverse(lag.map(|lag| lag.records)));
     let mut total = rows
         .iter()
         .filter_map(|(lag, _)| *lag)

@@ -4,7 +4,6 @@ use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
 use axum::Json;
-use dlog_sort::ColdSort;
 use dlog_view::figures::Lag;
 use dlog_view::why::BEHIND_AFTER_MS;
 use dlog_view::{Contact, GroupSummary, Snapshot, TopicLag};
@@ -182,7 +181,7 @@ pub(super) fn seen<'a>(
         .filter(|it| caller.sees_group(&it.group.id));
     let groups = groups.map(|summary| {
         let mut topics: Vec<_> = summary.lag.iter().flatten().filter(counts).collect();
-        topics.cold_sort_by_key(|it| Reverse((it.lag.age_ms, it.lag.records)));
+        topics.sort_by_key(|it| Reverse((it.lag.age_ms, it.lag.records)));
         let sum = topics
             .iter()
             .fold(Lag::default(), |sum, it| sum.plus(it.lag));
@@ -201,7 +200,7 @@ pub(super) fn seen<'a>(
 pub(super) fn sort(groups: &mut [SeenGroup<'_>], order: GroupOrder) {
     let age = |it: &SeenGroup<'_>| it.lag.map(|lag| (lag.age_ms, lag.records));
     let records = |it: &SeenGroup<'_>| it.lag.map(|lag| lag.records);
-    groups.cold_sort_by(|one, other| match order {
+    groups.sort_by(|one, other| match order {
         GroupOrder::Lag => age(other).cmp(&age(one)),
         GroupOrder::Records => records(other).cmp(&records(one)),
         GroupOrder::Name => Ordering::Equal,

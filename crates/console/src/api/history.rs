@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use dlog_view::history::{GapReason, Span, Subject};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -159,9 +158,7 @@ async fn read(caller: &Caller, subject: &Subject, span: Option<HistorySpan>) -> 
         HistorySpan::Day => Span::Day,
     };
     let mut merged = caller.node().history(subject, span).await;
-    merged
-        .gaps
-        .cold_sort_by_key(|it| std::cmp::Reverse(it.until_ms));
+    merged.gaps.sort_by_key(|it| std::cmp::Reverse(it.until_ms));
     let points = merged
         .points
         .into_iter()

@@ -3,7 +3,6 @@
 use axum::Json;
 use axum::http::StatusCode;
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use dlog_view::mirrors::{MirrorStatus, TopicStatus};
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +109,7 @@ pub(super) async fn list(caller: Caller) -> Result<Json<MirrorList>> {
 }
 
 fn row(mut mirror: MirrorStatus) -> MirrorRow {
-    mirror.topics.cold_sort_by_key(|it| {
+    mirror.topics.sort_by_key(|it| {
         let needs_operator = !it.stopped.is_empty() || it.late_records > 0;
         std::cmp::Reverse((needs_operator, !it.waiting.is_empty(), it.lag_records))
     });

@@ -10,7 +10,6 @@ use dlog_env::Random;
 use dlog_security::acl::{AclFields, Operation, PatternType, Permission, Resource, ResourceType};
 use dlog_security::quota::{CONNECTION_RATE, ENTITY_TYPES, MUTATION_RATE, REQUEST_PERCENTAGE};
 use dlog_security::{AccessMode, Secret, UserName};
-use dlog_sort::ColdSort;
 use dlog_view::quota_warnings::quota_warnings;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -400,7 +399,7 @@ pub(super) async fn denials(
     let rules = BTreeMap::from_iter(rules);
     denied
         .kinds
-        .cold_sort_by_key(|(_, times)| std::cmp::Reverse(times.last_ms));
+        .sort_by_key(|(_, times)| std::cmp::Reverse(times.last_ms));
     denied.kinds.retain(|(denial, _)| {
         let (resource_type, name) = (denial.resource_type, denial.resource.as_str());
         caller.may(

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::Json;
-use dlog_sort::ColdSort;
 use dlog_view::{Health, Snapshot, TopicSummary};
 use serde::{Deserialize, Serialize};
 
@@ -168,7 +167,7 @@ pub(super) fn sort(topics: &mut [&TopicSummary], order: TopicOrder) {
             health.moving,
         )
     };
-    topics.cold_sort_by(|one, other| match order {
+    topics.sort_by(|one, other| match order {
         TopicOrder::Name => std::cmp::Ordering::Equal,
         TopicOrder::Partitions => other
             .topic

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use dlog_schemas::limits::{MAX_IMPORTS, MAX_SCHEMA_BYTES};
 use dlog_schemas::{Checks, Format, Schema};
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -99,7 +98,7 @@ impl Candidate {
         content.schema = if is_normalized {
             content
                 .references
-                .cold_sort_by(|one, other| one.name.cmp(&other.name));
+                .sort_by(|one, other| one.name.cmp(&other.name));
             content.references.dedup();
             schema.normalized_text()
         } else {

@@ -4,8 +4,6 @@
 
 use std::cmp::Ordering;
 
-use dlog_sort::ColdSort;
-
 use super::jackson;
 use super::logical::Logical;
 use super::name::Name;
@@ -22,7 +20,7 @@ const JAVA_CLASS_PROPERTIES: &[&str] = &[
 
 pub(super) fn field(types: &Types, field: &Field) -> Field {
     let mut field = field.clone();
-    field.aliases.cold_sort_by(|a, b| compare(a, b));
+    field.aliases.sort_by(|a, b| compare(a, b));
     sort_fields(&mut field.properties);
     if let Some(default) = &mut field.default {
         convert_default(types, field.type_id, default);
@@ -36,7 +34,7 @@ pub(super) fn type_properties(owner: &Type) -> Properties {
     let mut properties = owner.properties.clone();
     sort_fields(&mut properties);
     let leading = leading_properties(owner);
-    properties.cold_sort_by_key(|(name, _)| !leading.contains(&name.as_str()));
+    properties.sort_by_key(|(name, _)| !leading.contains(&name.as_str()));
     properties
 }
 
@@ -112,7 +110,7 @@ fn sort_objects(json: &mut Json) {
 }
 
 fn sort_fields(fields: &mut [(String, Json)]) {
-    fields.cold_sort_by(|(a, _), (b, _)| compare(a, b));
+    fields.sort_by(|(a, _), (b, _)| compare(a, b));
     for (_, value) in fields {
         sort_objects(value);
     }

@@ -4,8 +4,6 @@ use std::collections::HashSet;
 use std::fmt::{self, Display, Write};
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
-
 use super::name::Name;
 use super::types::{Field, Kind, Properties, Type, TypeId};
 use super::{Schema, normalize};
@@ -154,7 +152,7 @@ impl<'a> Printer<'a> {
     fn type_end(&mut self, ended: &Type) -> fmt::Result {
         let mut aliases: Vec<&Name> = ended.aliases().iter().collect();
         if self.style == Style::Normalized {
-            aliases.cold_sort_by(|a, b| normalize::compare_names(a, b));
+            aliases.sort_by(|a, b| normalize::compare_names(a, b));
             self.properties(&normalize::type_properties(ended))?;
         } else {
             self.properties(&ended.properties)?;

@@ -3,8 +3,6 @@
 use std::collections::HashSet;
 use std::mem::take;
 
-use dlog_sort::ColdSort;
-
 use super::names::entry_name;
 use super::pool::{
     Field, FieldId, FileId, Form, ImportKind, Kind, Label, MAIN_FILE, MAX_FIELD_NUMBER,
@@ -44,9 +42,9 @@ pub(super) fn link(pool: &mut Pool, checks: Checks) -> Result<(), TextError> {
 fn tidy_imports(pool: &mut Pool) {
     let imports = &mut pool.files[MAIN_FILE].imports;
     let mut seen = HashSet::new();
-    imports.cold_sort_by_key(|import| import.kind);
+    imports.sort_by_key(|import| import.kind);
     imports.retain(|import| seen.insert(import.name.clone()));
-    imports.cold_sort_by_key(|import| import.kind != ImportKind::Plain);
+    imports.sort_by_key(|import| import.kind != ImportKind::Plain);
 }
 
 fn declare_packages(pool: &mut Pool) -> Result<(), TextError> {
@@ -290,12 +288,12 @@ fn index_fields(pool: &mut Pool, checks: Checks) -> Result<(), TextError> {
     for message in &mut pool.messages {
         let sorted = |key: fn(&Field) -> &str| {
             let mut ids = message.fields.clone();
-            ids.cold_sort_by_key(|&id| key(&fields[id]));
+            ids.sort_by_key(|&id| key(&fields[id]));
             ids
         };
         (message.by_name, message.by_json_name) =
             (sorted(|it| &it.name), sorted(|it| &it.json_name));
-        message.fields.cold_sort_by_key(|&id| fields[id].oneof);
+        message.fields.sort_by_key(|&id| fields[id].oneof);
         message.by_number.clone_from(&message.fields);
         message.required.clone_from(&message.fields);
         (message.required).retain(|&id| fields[id].label == Label::Required);
@@ -307,7 +305,7 @@ fn index_fields(pool: &mut Pool, checks: Checks) -> Result<(), TextError> {
     }
     for id in 0..pool.messages.len() {
         let mut ids = take(&mut pool.messages[id].by_number);
-        ids.cold_sort_by_key(|&id| fields[id].number);
+        ids.sort_by_key(|&id| fields[id].number);
         for pair in ids.windows(2) {
             let (first, second) = (&fields[pair[0]], &fields[pair[1]]);
             // Unrelated imports may give one number to two custom options.
@@ -332,7 +330,7 @@ fn index_enums(pool: &mut Pool) {
         let values = &definition.values;
         definition.by_number = (0..values.len()).collect();
         definition.by_name.clone_from(&definition.by_number);
-        (definition.by_number).cold_sort_by_key(|&index| values[index].number);
-        (definition.by_name).cold_sort_by_key(|&index| &values[index].name);
+        (definition.by_number).sort_by_key(|&index| values[index].number);
+        (definition.by_name).sort_by_key(|&index| &values[index].name);
     }
 }

@@ -19,8 +19,6 @@
 
 use std::path::Path;
 
-use dlog_sort::ColdSort;
-
 use crate::checkpoint;
 use crate::disk::{DirEntry, DirHandle, Disk, open_dir};
 use crate::error::{IoContext, Result};
@@ -63,7 +61,7 @@ impl Swap {
 pub(crate) fn pending(files: &[DirEntry]) -> Vec<Swap> {
     let names = files.iter().filter(|file| !file.is_dir);
     let mut swaps: Vec<_> = names.filter_map(|file| Swap::parse(&file.name)).collect();
-    swaps.cold_sort_by_key(|swap| swap.base);
+    swaps.sort_by_key(|swap| swap.base);
     swaps
 }
 
@@ -92,7 +90,7 @@ pub(crate) fn settled_segments(files: &[DirEntry]) -> Vec<(String, i64, u64)> {
             stays.then(|| (file.name.clone(), base, file.len))
         })
         .collect();
-    segments.cold_sort_by_key(|(_, base, _)| *base);
+    segments.sort_by_key(|(_, base, _)| *base);
     segments
 }
 

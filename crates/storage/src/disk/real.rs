@@ -9,8 +9,6 @@ use std::os::unix::fs::{FileExt, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
-
 use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
 use crate::system;
 
@@ -93,7 +91,7 @@ impl Disk for RealDisk {
                 is_dir: metadata.is_dir(),
             });
         }
-        entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

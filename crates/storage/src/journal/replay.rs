@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
 use parking_lot::Mutex;
 
 use super::frame::{self, Entry};
@@ -282,7 +281,7 @@ pub(super) fn runs<'a, 'b>(
     entries: &'a mut [Entry<'b>],
 ) -> impl DoubleEndedIterator<Item = &'a [Entry<'b>]> {
     // The sort is stable: the entries of each log stay in order.
-    entries.cold_sort_by_key(|entry| entry.folder);
+    entries.sort_by_key(|entry| entry.folder);
     entries.chunk_by(continues)
 }
 

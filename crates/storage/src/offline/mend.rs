@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dlog_sort::ColdSort;
 
 use super::convert::write_batches;
 use super::output::Output;
@@ -126,7 +125,7 @@ pub fn mend_on(disk: &Arc<dyn Disk>, dir: &Path, behind: Behind, now_ms: i64) ->
     for survey in &surveys {
         replace(disk, dir, survey)?;
     }
-    surveys.cold_sort_by_key(|survey| survey.base_offset);
+    surveys.sort_by_key(|survey| survey.base_offset);
     Ok(Mended {
         losses: surveys.into_iter().flat_map(|one| one.losses).collect(),
         kept,

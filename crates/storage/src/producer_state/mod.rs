@@ -25,7 +25,6 @@ use std::collections::HashMap;
 use crate::error::{Result, StorageError};
 use crate::record::BatchHeader;
 use crate::record::control::EndTxnMarker;
-use dlog_sort::ColdSort;
 use entry::{ProducerState, SentBatch};
 use open::OpenTransactions;
 use verify::Verifications;
@@ -448,7 +447,7 @@ impl ProducerStates {
                 current_txn_start: self.open.get(*id).map(|open| open.first_offset),
             })
             .collect();
-        all.cold_sort_by_key(|summary| summary.producer_id);
+        all.sort_by_key(|summary| summary.producer_id);
         all
     }
 }

@@ -27,8 +27,6 @@ use std::path::{Path, PathBuf};
 pub(crate) use keep::{Cut, CutFrom, examine, is_unfinished_frame, set_aside};
 pub(crate) use search::{Place, sound_frames};
 
-use dlog_sort::ColdSort;
-
 use crate::config::Format;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
@@ -221,7 +219,7 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SalvageFile>> {
             }
         })
         .collect();
-    found.cold_sort_by_key(|file| file.cut_at_ms);
+    found.sort_by_key(|file| file.cut_at_ms);
     Ok(found)
 }
 

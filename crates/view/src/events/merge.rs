@@ -1,7 +1,5 @@
 //! Completes the events of one node with those of the others.
 
-use dlog_sort::ColdSort;
-
 use super::{Event, Fencing, Kind, MAX_EVENTS, NodeEvents};
 
 /// The events of a node, the oldest first. Other nodes fill its gaps where they can, and controllers add when they lost a node. All
@@ -28,7 +26,7 @@ pub fn merge(own: &(i32, NodeEvents), others: &[(i32, NodeEvents)]) -> Vec<Event
             add_fencing(&mut events, *controller, fencing);
         }
     }
-    events.cold_sort_by_key(|it| it.times_ms.0);
+    events.sort_by_key(|it| it.times_ms.0);
     events.split_off(events.len().saturating_sub(MAX_EVENTS))
 }
 

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dlog_sort::ColdSort;
-
 use super::Values;
 use super::series::{Combine, Series};
 
@@ -53,13 +51,13 @@ impl<K: Ord + Clone, const MAX: usize> Table<K, MAX> {
         for (key, values) in known {
             self.record_one(step, key, values, over_time);
         }
-        new.cold_sort_by(|one, other| weight(other.1).total_cmp(&weight(one.1)));
+        new.sort_by(|one, other| weight(other.1).total_cmp(&weight(one.1)));
         let mut lightest: Vec<_> = self
             .weights
             .iter()
             .map(|(key, it)| (*it, key.clone()))
             .collect();
-        lightest.cold_sort_by(|one, other| other.0.total_cmp(&one.0));
+        lightest.sort_by(|one, other| other.0.total_cmp(&one.0));
         self.is_full = false;
         for (key, values) in new {
             if self.series.len() >= MAX {

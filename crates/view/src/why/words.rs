@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::fmt::Display;
 
-use dlog_sort::ColdSort;
-
 use super::facts::Partition;
 
 /// Limit of names in a sentence.
@@ -73,7 +71,7 @@ pub(super) fn unread_bars<'a>(
     partitions: impl IntoIterator<Item = &'a Partition>,
 ) -> Vec<(String, i64)> {
     let mut all: Vec<_> = partitions.into_iter().collect();
-    all.cold_sort_by_key(|it| Reverse(it.unread()));
+    all.sort_by_key(|it| Reverse(it.unread()));
     all.iter()
         .take(MAX_BARS)
         .map(|it| (format!("unread in {}", it.name()), it.unread()))

@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use dlog_cli_common::text;
-use dlog_sort::ColdSort;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -136,7 +135,7 @@ pub fn parse_file(path: &Path, text: &str) -> Result<Vec<Given>, ConfigError> {
     })?;
     let mut found = Vec::new();
     flatten("", parsed.get_ref(), &mut found).map_err(|(at, message)| syntax(at, &message))?;
-    found.cold_sort_by_key(|(at, ..)| *at);
+    found.sort_by_key(|(at, ..)| *at);
     let given = found.into_iter().map(|(at, name, value)| {
         let origin = Origin::File {
             path: path.to_owned(),
@@ -260,6 +259,6 @@ pub fn from_environment(
             origin,
         });
     }
-    given.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    given.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(given)
 }

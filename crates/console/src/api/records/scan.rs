@@ -4,7 +4,6 @@
 //! A match is delivered once all other partitions were read up to its time. A live tail waits for no other partition.
 
 use dlog_client::FetchAt;
-use dlog_sort::ColdSort;
 
 use super::cursor::Range;
 use super::decoding::Decoder;
@@ -116,7 +115,7 @@ impl Scan {
         let mut hungry: Vec<usize> = (0..self.lanes.len())
             .filter(|at| self.lanes[*at].is_hungry())
             .collect();
-        hungry.cold_sort_by_key(|at| self.turn(self.lanes[*at].range.reached_ms));
+        hungry.sort_by_key(|at| self.turn(self.lanes[*at].range.reached_ms));
         let shared = if self.matcher.is_search() {
             ROUND_BYTES
         } else {

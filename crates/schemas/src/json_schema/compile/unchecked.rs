@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use dlog_sort::ColdSort;
-
 use super::keywords::Keywords;
 use super::references::Draft;
 use crate::TextError;
@@ -61,7 +59,7 @@ impl Warnings {
             .into_iter()
             .map(|(cause, line)| TextError { line, cause })
             .collect();
-        list.cold_sort_by_key(|warning| warning.line);
+        list.sort_by_key(|warning| warning.line);
         if self.has_more {
             list.push(TextError::new("further keywords are not checked"));
         }

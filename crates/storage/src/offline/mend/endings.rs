@@ -13,8 +13,6 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use dlog_sort::ColdSort;
-
 use crate::checkpoint::Checkpoint;
 use crate::disk::Disk;
 use crate::index::AbortedTransaction;
@@ -249,7 +247,7 @@ impl Gap {
         let taken: BTreeSet<i64> = self.exact.iter().map(|ending| ending.offset).collect();
         let mut free = self.offsets.filter(|offset| !taken.contains(offset));
         let mut committed = self.committed;
-        committed.cold_sort_by_key(|ending| ending.offset);
+        committed.sort_by_key(|ending| ending.offset);
         let mut all = self.exact;
         for ending in committed {
             match free.next() {
@@ -257,7 +255,7 @@ impl Gap {
                 _ => break,
             }
         }
-        all.cold_sort_by_key(|ending| ending.offset);
+        all.sort_by_key(|ending| ending.offset);
         all
     }
 }

@@ -5,8 +5,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
-
 use super::endings::{Ended, Ending, Endings};
 use super::{Behind, Loss, segments_of};
 use crate::checkpoint::{self, Checkpoint};
@@ -142,7 +140,7 @@ fn spans(disk: &Arc<dyn Disk>, dir: &Path, stored: Option<Checkpoint>) -> Result
             segments.push((*base, None));
         }
     }
-    segments.cold_sort_by_key(|(base, _)| *base);
+    segments.sort_by_key(|(base, _)| *base);
     let bases: Vec<i64> = segments.iter().map(|(base, _)| *base).collect();
     let spans = segments.into_iter().enumerate();
     Ok(spans

@@ -17,7 +17,6 @@ use dlog_env::Random;
 use dlog_env::tls::Certificates;
 use dlog_metadata::configs::ConfigKind;
 use dlog_security::UserName;
-use dlog_sort::ColdSort;
 
 use super::authority::{self, Authority, create_public, create_secret};
 use crate::commands::password::generate;
@@ -205,7 +204,7 @@ fn existing_nodes(dir: &Path) -> Result<Vec<Node>> {
             nodes.push(Node { name, hosts });
         }
     }
-    nodes.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(nodes)
 }
 

@@ -3,7 +3,6 @@
 use dlog_cli_common::text::shell::{quoted, word};
 use dlog_security::acl::{Acl, AclHost, PatternType};
 use dlog_security::quota::{QuotaEntity, QuotaName};
-use dlog_sort::ColdSort;
 use dlog_view::mirrors::MissingAccess;
 
 use crate::commands::acl::resource_option;
@@ -19,7 +18,7 @@ pub(super) fn commands(missing: &MissingAccess) -> Vec<String> {
         .iter()
         .map(|name| format!("dlog user add --if-not-exists -- {}", user(name)));
     let mut acls: Vec<_> = missing.acls.iter().collect();
-    acls.cold_sort_by_key(|it| it.permission.code());
+    acls.sort_by_key(|it| it.permission.code());
     let quotas = missing
         .quotas
         .iter()

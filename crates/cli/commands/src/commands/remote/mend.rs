@@ -11,7 +11,6 @@ use dlog_broker_cluster::message::uploads::{Mend, Mended};
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::text::write_line;
 use dlog_client::Client;
-use dlog_sort::ColdSort;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -120,7 +119,7 @@ pub(super) async fn forget(
         }
         results.extend(mended);
     }
-    results.cold_sort_by_key(|(index, _)| *index);
+    results.sort_by_key(|(index, _)| *index);
     print(remote, topic, &results)?;
     Ok(ExitCode::from(u8::from(
         results.iter().any(|(_, result)| result.is_err()),
