@@ -22,13 +22,13 @@ use common::consumer::{
     SETTINGS, Topics, join_heartbeat, owning_heartbeat, owning_subscription, plain_heartbeat,
 };
 use common::{GROUP, Shell, config, join, leaving};
+use dlog_disk::{SplitMix, each_seed};
 use dlog_groups::codec::{assigned_partitions, assignment_of};
 use dlog_groups::{
     Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerSettings, GroupConfig, GroupError,
     GroupState, Heartbeat, JoinGroup, PersistError, Protocol, Reply, SyncGroup, Token,
     TopicIdPartition, WriteId,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 
 use clients::{Client, ClientProtocol};
 

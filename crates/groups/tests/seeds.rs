@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{GROUP, Shell, commit_to, config, join, leaving, modern_join, protocol};
+use dlog_disk::{SplitMix, each_seed};
 use dlog_groups::codec::{OffsetCommitValue, RecordKey};
 use dlog_groups::{
     GroupConfig, GroupDescription, GroupError, GroupState, JoinGroup, OffsetDelete, PersistError,
     Reply, SyncGroup, Token,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 
 const SEEDS: u64 = 2_000;
 const STEPS: usize = 200;

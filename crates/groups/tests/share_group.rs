@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::consumer::{Topics, join_heartbeat};
 use common::share::{share_join, share_plain};
 use common::{GROUP, Shell, config, consumer, join, share};
+use dlog_disk::{SplitMix, each_seed};
 use dlog_groups::{
     ConsumerSettings, GroupError, GroupState, GroupType, PersistError, Reply, ShareHeartbeatAnswer,
     ShareSettings, ShareStateChange, TopicIdPartition,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 
 const SEEDS: u64 = 80;
 const STEPS: usize = 150;

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dlog_disk::{SplitMix, each_seed};
 use dlog_groups::{GroupError, PersistError, Reply, StreamsSettings, Token};
 use dlog_protocol::newer::streams::HeartbeatRequest;
-use dlog_storage::disk::{SplitMix, each_seed};
 
 use crate::common::consumer::Topics;
 use crate::common::streams::{SETTINGS, TaskSet, joining, plain, running, set_of, topics};

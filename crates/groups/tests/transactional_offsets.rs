@@ -7,13 +7,13 @@ use crate::common::config;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dlog_disk::{SplitMix, each_seed};
 use dlog_groups::codec::{OffsetCommitValue, RecordKey};
 use dlog_groups::{
     CommitPartition, CommitTopic, Effect, FetchedOffset, GroupConfig, GroupCoordinator, GroupError,
     GroupRecord, OffsetCommit, OffsetDelete, PersistError, Producer, Reply, Time, Token,
     TransactionMarker, WriteId,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 use uuid::Uuid;
 
 const TOPIC: &str = "t";

@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dlog_storage::Clock;
+use dlog_disk::Clock;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Version;

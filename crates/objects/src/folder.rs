@@ -14,8 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dlog_storage::disk::{DirEntry, DirLock, Disk, OpenMode, RealDisk};
-use dlog_storage::system_time_ms;
+use dlog_disk::{DirEntry, DirLock, Disk, OpenMode, RealDisk, system_time_ms};
 use futures_util::FutureExt;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use uuid::Uuid;

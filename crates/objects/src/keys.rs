@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use dlog_storage::disk::{RealDisk, read_file};
+use dlog_disk::{RealDisk, read_file};
 
 use crate::error::{ErrorKind, Failure};
 use crate::location::{Credentials, Location, Provider};

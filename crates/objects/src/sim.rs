@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_storage::Clock;
-use dlog_storage::disk::SplitMix;
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
+use dlog_disk::{Clock, SplitMix};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 

@@ -7,11 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use dlog_disk::{Clock, SimDisk, system_time_ms};
 use dlog_objects::{
     ErrorKind, Folder, Location, Operation, Severity, SimFaults, SimObjects, Store, Stores, check,
 };
-use dlog_storage::disk::SimDisk;
-use dlog_storage::{Clock, system_time_ms};
 
 fn clock() -> Clock {
     Arc::new(system_time_ms)

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use dlog_coordination::Time;
+use dlog_disk::{SplitMix, each_seed};
 use dlog_share::{
     AcknowledgementBatch, Acquire, AcquireMode, Acquired, Content, Delay, Delivered, DeliveryState,
     Offer, Reading, Rules, Scanned, ShareLimits, SharePartition, Span, StateBatch, StateWrite,
     combine,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 
 const SEEDS: u64 = 300;
 const STEPS: usize = 300;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use dlog_coordination::{PersistError, Record, StateMachine, Time, WriteId};
+use dlog_disk::{SplitMix, each_seed};
 use dlog_share::{
     Delivered, DeliveryState, Effect, PartitionState, Reply, ShareKey, StateBatch, StateConfig,
     StateCoordinator, StateError, StateWrite, combine,
 };
-use dlog_storage::disk::{SplitMix, each_seed};
 use uuid::Uuid;
 
 const CONFIG: StateConfig = StateConfig {

@@ -5,13 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use dlog_disk::{Clock, system_time_ms};
+
 use crate::disk::{BoundedDisk, DirLock, Disk, RealDisk};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flush::Flusher;
 use crate::threads::Threads;
-
-/// Returns the time of day, in Unix ms.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// The file system, threads and clock that logs use; shared by all logs of a process.
 #[derive(Clone)]
@@ -64,13 +63,6 @@ impl fmt::Debug for LogEnv {
             .field("disk", &self.disk)
             .finish_non_exhaustive()
     }
-}
-
-/// The system clock, Unix ms.
-#[expect(clippy::disallowed_methods, reason = "this is the seam")]
-pub fn system_time_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
 }
 
 /// Locks a folder for this process, by a lock on the file `.lock` in it.

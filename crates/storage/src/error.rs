@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{explain_shortage, is_shortage};
+use dlog_disk::{explain_shortage, is_shortage};
+
 use crate::record::RecordError;
 
 /// Result of a storage operation.

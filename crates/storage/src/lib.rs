@@ -42,7 +42,6 @@ mod log;
 mod manifest;
 pub mod offline;
 mod page_cache;
-pub mod planted;
 mod position;
 mod producer_state;
 pub mod record;
@@ -57,14 +56,14 @@ mod threads;
 mod unreadable;
 mod waits;
 mod walk;
-mod zeros;
 
 pub use compaction::{
     Candidate, Cleanable, CompactionEnd, CompactionMeter, CompactionOptions, CompactionReport,
     CompactionTimes, HashKey, Unhurried, choose as choose_to_compact,
 };
 pub use config::{CleanupPolicy, FlushPolicy, Format, LogConfig};
-pub use env::{Clock, LogEnv, SharedByLogs, lock_dir, system_time_ms};
+pub use dlog_disk::{Clock, planted, system_time_ms};
+pub use env::{LogEnv, SharedByLogs, lock_dir};
 pub use error::{Result, StorageError};
 pub use flush::{FlushObserver, Flusher};
 pub use history::{History, NoteFirstFlush};

@@ -7,12 +7,14 @@
 use std::io;
 use std::sync::Arc;
 
+use dlog_disk::zeros;
+
 use crate::config::Format;
 use crate::disk::DiskFile;
 use crate::index::MAX_RELATIVE_OFFSET;
 use crate::planted::{Fault, is_planted};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader, crc32c, v1};
-use crate::{system, zeros};
+use crate::system;
 
 /// How thoroughly frames are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dlog_storage::disk::{SplitMix, each_seed};
+use dlog_disk::{SplitMix, each_seed};
 use dlog_transactions::codec::TransactionValue;
 use dlog_transactions::{
     MarkerOutcome, Markers, PersistError, Producer, Reply, Token, TransactionError,

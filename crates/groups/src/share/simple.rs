@@ -124,7 +124,7 @@ fn deal(
 
 #[cfg(test)]
 mod tests {
-    use dlog_storage::disk::SplitMix;
+    use dlog_disk::SplitMix;
 
     use super::*;
 

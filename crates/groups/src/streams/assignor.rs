@@ -226,7 +226,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use dlog_storage::disk::{SplitMix, each_seed};
+    use dlog_disk::{SplitMix, each_seed};
 
     use super::*;
 

@@ -58,7 +58,7 @@ static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .thread_name("dlog-store")
         .on_thread_start(|| {
             // Requests work without it, too.
-            let _ = dlog_storage::system::lower_thread_priority(NICENESS);
+            let _ = dlog_disk::system::lower_thread_priority(NICENESS);
         })
         .enable_all()
         .build()

@@ -4,7 +4,7 @@
 //! stored, the records are delivered to no member.
 
 use dlog_coordination::Time;
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 use thiserror::Error;
 
 use super::release::{after_release, given_up};

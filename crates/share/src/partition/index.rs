@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 
 use super::rules::Reading;
 use super::runs::{RunState, Runs};

@@ -31,7 +31,7 @@ mod store;
 mod timers;
 
 use dlog_coordination::Time;
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 use thiserror::Error;
 
 use crate::state::{Delivered, DeliveryState, StateBatch};

@@ -4,7 +4,7 @@
 //! last attempt only if that attempt was [isolated](needs_isolation). Otherwise the last attempt is repeated in isolation.
 
 use dlog_coordination::Time;
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 
 use super::SharePartition;
 use super::rules::{Rules, ShareLimits};

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use dlog_coordination::Time;
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 
 use super::runs::{Due, Outcome, Run, RunState};
 use super::{SharePartition, StateWrite};

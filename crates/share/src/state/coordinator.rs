@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dlog_coordination::{
     Action, LogEntry, PersistError, Phase, Record, StateMachine, Time, Token, WriteId,
 };
-use dlog_storage::planted::{Fault, is_planted};
+use dlog_disk::planted::{Fault, is_planted};
 use uuid::Uuid;
 
 use super::entry::{Change, Entry, NO_START, Stored, tidy};

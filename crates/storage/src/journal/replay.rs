@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dlog_disk::zeros;
 use parking_lot::Mutex;
 
 use super::frame::{self, Entry};
@@ -21,7 +22,6 @@ use crate::env::LogEnv;
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal_faults::{JournalFault, is_planted};
 use crate::segment::log_file_name;
-use crate::zeros;
 
 /// Number of segments that are synced at a time.
 const SYNC_THREADS: usize = 16;

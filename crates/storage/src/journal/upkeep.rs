@@ -241,7 +241,7 @@ impl JournalCore {
     /// segments can then be closed. Connections take up to three quarters, so an eighth stays for other files.
     pub(super) fn release_descriptors(&self) {
         let files = self.env.disk.kept().map(|kept| &kept.files);
-        let Some(files) = files.filter(|files| files.has_run_short()) else {
+        let Some(files) = files.filter(|files| dlog_disk::has_run_short(files)) else {
             return;
         };
         let max_logs = files.most() / 4;

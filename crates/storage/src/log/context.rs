@@ -14,7 +14,7 @@ use arc_swap::{ArcSwap, Guard};
 use super::lifecycle::Lifecycle;
 use super::notifier::{LogEvent, Notifier, Operation};
 use crate::config::{FlushPolicy, LogConfig};
-use crate::disk::{self, DirLock, Disk};
+use crate::disk::{DirLock, Disk};
 use crate::env::LogEnv;
 use crate::error::{Result, StorageError};
 use crate::flush::{Flushable, Work};
@@ -134,7 +134,7 @@ impl LogContext {
     /// Has a background thread close some files, if unsynced ones exceed their share of the descriptors.
     pub(super) fn close_excess_files(&self) {
         let files = self.disk().kept().map(|kept| &kept.files);
-        if files.is_some_and(disk::KeptOpen::take_has_excess) {
+        if files.is_some_and(dlog_disk::take_has_excess) {
             self.submit(Work::CloseFiles);
         }
     }

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
+use dlog_disk::Clock;
+
 use super::compacted::Compacted;
 use super::context::LogContext;
 use super::durability::Durability;
@@ -20,7 +22,7 @@ use crate::checkpoint::{self, Checkpoint, Found};
 use crate::compaction::swap;
 use crate::config::{Format, LogConfig};
 use crate::disk::{self, DirEntry, Disk, OpenMode, replace_file_named};
-use crate::env::{Clock, LogEnv, lock_dir};
+use crate::env::{LogEnv, lock_dir};
 use crate::epoch_check::EpochCheck;
 use crate::error::{IoContext, Result, StorageError};
 use crate::history::History;

@@ -57,7 +57,7 @@ impl Flushable for LogCore {
                 None,
             ),
             Work::CloseFiles => {
-                self.context.disk().kept()?.files.close_excess();
+                dlog_disk::close_excess(&self.context.disk().kept()?.files);
                 return None;
             }
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dlog_storage::disk::SplitMix;
+use dlog_disk::SplitMix;
 use uuid::Uuid;
 
 use super::{Assigned, Assignment, Assignor, MemberSpec, Spec, TopicSpec};

@@ -254,7 +254,7 @@ fn pass_check(mut request: Request, number: usize) {
 }
 
 async fn assert_passes_check(store: &Store) {
-    let clock: dlog_storage::Clock = Arc::new(|| 1_767_225_600_000);
+    let clock: dlog_disk::Clock = Arc::new(|| 1_767_225_600_000);
     let findings = check(store, "checks/1", &clock).await.findings;
     assert!(
         findings.iter().all(|one| one.severity == Severity::Ok),

@@ -22,13 +22,13 @@
 
 use std::io::{self, Write};
 
+use dlog_disk::zeros;
 use lz4::block::CompressionMode;
 use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use twox_hash::XxHash32;
 
 use super::Stop;
-use crate::zeros;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 const VERSION_MASK: u8 = 0xc0;

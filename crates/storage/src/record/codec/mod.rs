@@ -11,8 +11,9 @@ mod zstd;
 
 use std::io::{self, Read};
 
+use dlog_disk::zeros;
+
 use super::{Compression, RecordError};
-use crate::zeros;
 
 /// The first buffer of a decompression; it grows as output comes.
 const FIRST_BUFFER_BYTES: usize = 64 << 10;

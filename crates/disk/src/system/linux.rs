@@ -12,7 +12,7 @@ use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_getfl
 use rustix::io::Errno;
 
 pub(crate) use super::portable::space;
-use crate::disk::ExpectedUse;
+use super::types::ExpectedUse;
 
 /// How to raise the limit of open files of the whole system.
 pub(crate) const MORE_SYSTEM_FILES: &str = "raise the sysctl fs.file-max";
@@ -42,7 +42,7 @@ pub(crate) fn sync_folder(folder: &File) -> io::Result<()> {
     folder.sync_all()
 }
 
-/// See [`DiskFile::free_tail`](crate::disk::DiskFile::free_tail).
+/// See [`DiskFile::free_tail`](crate::DiskFile::free_tail).
 pub(crate) fn free_tail(file: &File) -> io::Result<Option<u64>> {
     let stat = rustix::fs::fstat(file)?;
     if stat.st_nlink > 0 || rustix::param::page_size() != 4096 {

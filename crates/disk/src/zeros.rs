@@ -4,7 +4,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 
 /// Equals `buffer.resize(len, 0)`. Without optimisation, that call writes single bytes, and dominates the time of many tests.
 #[inline]
-pub(crate) fn resize(buffer: &mut Vec<u8>, len: usize) {
+pub fn resize(buffer: &mut Vec<u8>, len: usize) {
     if cfg!(debug_assertions) {
         buffer.reserve(len.saturating_sub(buffer.len()));
         while buffer.len() < len {

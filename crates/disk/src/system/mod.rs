@@ -11,9 +11,11 @@ mod linux;
 mod macos;
 #[allow(dead_code, reason = "Linux compiles it too, and uses only a part")]
 mod portable;
+pub(crate) mod types;
 
 use std::fs::File;
 use std::io;
+use std::os::fd::BorrowedFd;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -22,8 +24,8 @@ use linux as selected;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 use portable as selected;
 pub(crate) use selected::{
-    MORE_MAPPINGS, MORE_SYSTEM_FILES, advise, allocate, free_tail, max_mappings, open,
-    read_uncached, space, start_write_back, sync_folder,
+    MORE_MAPPINGS, MORE_SYSTEM_FILES, advise, allocate, free_tail, max_mappings, open, space,
+    start_write_back, sync_folder,
 };
 
 /// Makes the bytes and the size of a file durable.
@@ -32,6 +34,15 @@ pub(crate) use selected::{
 /// The operating system's error.
 pub fn sync_file(file: &File) -> io::Result<()> {
     selected::sync_file(file)
+}
+
+/// Reads from a file without using or filling the page cache. `None` if the system or the file system does not support that.
+pub fn read_uncached(
+    file: BorrowedFd<'_>,
+    buffer: &mut [u8],
+    position: u64,
+) -> Option<io::Result<usize>> {
+    selected::read_uncached(file, buffer, position)
 }
 
 /// Lets other threads go first where they compete with this one for a processor. A higher `niceness` means a lower priority. Does

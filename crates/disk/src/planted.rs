@@ -259,6 +259,7 @@ pub fn is_planted(fault: Fault) -> bool {
 
 /// Whether this fault is in the process: never.
 #[cfg(not(feature = "planted"))]
+#[inline]
 pub const fn is_planted(_: Fault) -> bool {
     false
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
-use crate::disk::Space;
+use super::types::Space;
 
 /// `OPEN_MAX`. Each version of macOS allows this many open files.
 const USUAL_MAX_FILES: u64 = 10_240;

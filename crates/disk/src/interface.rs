@@ -1,41 +1,19 @@
-//! The file-system seam: every byte the engine reads or writes passes through [`Disk`].
-//!
-//! The engine runs on the real file system ([`RealDisk`]) and on a simulated one ([`SimDisk`]) that loses
-//! what was not synced, so that tests can simulate thousands of power losses.
-//!
-//! Invariants the engine relies on, and both implementations keep:
-//! - after [`DiskFile::sync_data`] returned, the bytes written before, and the file size, survive a power
-//!   loss;
-//! - a name created, renamed or removed survives only after [`Disk::sync_dir`] on its folder;
-//! - after a failed `sync_data` it is unknown which bytes are on the disk, and a second one proves nothing.
+//! The [`Disk`] and [`DiskFile`] traits, and functions that work with any implementation of them.
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::error::{IoContext, StorageError};
+use crate::bounded::Kept;
+use crate::mapping::Mapping;
+use crate::system::types::{ExpectedUse, Space};
 
-mod bounded;
-mod limits;
-mod mapping;
-mod real;
-mod sim;
-mod unsynced;
-
-pub use bounded::{BoundedDisk, Kept, KeptOpen, Reopenable};
-pub(crate) use limits::{explain_shortage, is_shortage};
-pub use limits::{max_mappings, max_open_files};
-pub use mapping::Mapping;
-pub use real::RealDisk;
-pub use sim::{SimDisk, SimFault, SplitMix, each_seed};
-pub use unsynced::UnsyncedDisk;
-
-/// The file by which a folder is locked.
-pub(crate) const LOCK_FILE: &str = ".lock";
+/// The name of the file that locks a directory.
+pub const LOCK_FILE: &str = ".lock";
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
@@ -50,17 +28,6 @@ pub enum OpenMode {
     Create,
 }
 
-/// How a range of a file will be used: advice for the page cache.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExpectedUse {
-    /// It is read from front to back, so read ahead.
-    Sequential,
-    /// Read only what is asked for.
-    Exact,
-    /// It is not needed soon, so drop it from the cache, except for dirty pages.
-    NotSoon,
-}
-
 /// One entry of a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
@@ -72,17 +39,6 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// The space of a file system.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Space {
-    /// Size in bytes.
-    pub total_bytes: u64,
-    /// Used bytes, by all programs.
-    pub used_bytes: u64,
-    /// Bytes that this process may still use. The rest may be reserved for root.
-    pub free_bytes: u64,
-}
-
 /// An exclusive lock on a folder, released when dropped.
 pub trait DirLock: Send + Sync + Debug {}
 
@@ -92,7 +48,7 @@ pub trait DirHandle: Send + Sync + Debug {
     /// Makes names created, renamed and removed in the folder durable.
     ///
     /// # Errors
-    /// The operating system's error; see the module's invariants.
+    /// The operating system's error; see the crate's invariants.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -217,7 +173,7 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Makes written bytes and the file size durable (`fdatasync`).
     ///
     /// # Errors
-    /// The operating system's error; see the module's invariants.
+    /// The operating system's error; see the crate's invariants.
     fn sync_data(&self) -> io::Result<()>;
     /// Cuts or extends (with zeros) the file.
     ///
@@ -280,34 +236,8 @@ pub trait DiskFile: Send + Sync + Debug {
     }
 }
 
-/// Opens a folder, also of a disk that can only sync it by name.
-pub(crate) fn open_dir<'a>(
-    disk: &'a dyn Disk,
-    dir: &'a Path,
-) -> Result<Box<dyn DirHandle + 'a>, StorageError> {
-    match disk.open_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            Ok(Box::new(NamedDir { disk, dir }))
-        }
-        opened => opened.context("open", dir),
-    }
-}
-
-/// A folder of a disk that opens none.
-#[derive(Debug)]
-struct NamedDir<'a> {
-    disk: &'a dyn Disk,
-    dir: &'a Path,
-}
-
-impl DirHandle for NamedDir<'_> {
-    fn sync(&self) -> io::Result<()> {
-        self.disk.sync_dir(self.dir)
-    }
-}
-
-/// The folder that a path's last name is in.
-pub(crate) fn parent_of(path: &Path) -> &Path {
+/// The parent directory of a path; `.` for a bare file name.
+pub fn parent_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -315,7 +245,7 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
 }
 
 /// Implements [`Disk::create_dir_all`] for a disk that can tell whether a folder exists.
-fn create_missing_dirs(
+pub(crate) fn create_missing_dirs(
     disk: &dyn Disk,
     path: &Path,
     exists: &dyn Fn(&Path) -> bool,
@@ -338,12 +268,11 @@ fn create_missing_dirs(
     disk.sync_dir(parent)
 }
 
-/// Writes zeros from a position up to another.
-pub(crate) fn write_zeros<F: DiskFile + ?Sized>(
-    file: &F,
-    mut position: u64,
-    end: u64,
-) -> io::Result<()> {
+/// Writes zeros from `position` up to `end`.
+///
+/// # Errors
+/// The operating system's error; some of the zeros may have been written.
+pub fn write_zeros<F: DiskFile + ?Sized>(file: &F, mut position: u64, end: u64) -> io::Result<()> {
     while position < end {
         let part = (end - position).min(ZEROS.len() as u64) as usize;
         file.write_all_at(&mut [IoSlice::new(&ZEROS[..part])], position)?;
@@ -378,60 +307,4 @@ pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec<u8>
     let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
-}
-
-/// Replaces a small file atomically: after a crash either the complete old or the complete new content is
-/// there. Writes a temporary file, syncs it, renames it, and syncs the folder.
-///
-/// # Errors
-/// The operating system's error; the old content stays.
-pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
-    replace_file_named(disk, path, content).map_err(|error| match error {
-        StorageError::Io { source, .. } => source,
-        other => io::Error::other(other),
-    })
-}
-
-/// As [`replace_file`], with an error that names the failed step, to tell a failed sync from a full disk.
-pub(crate) fn replace_file_named(
-    disk: &dyn Disk,
-    path: &Path,
-    content: &[u8],
-) -> Result<(), StorageError> {
-    // Opened first: were there no descriptor for it once the file is renamed, the caller would take the old
-    // content for what counts, and the next start would find the new one.
-    let dir = parent_of(path);
-    let folder = open_dir(disk, dir)?;
-    replace_file_lazily(disk, path, content)?;
-    folder.sync().context("sync", dir)
-}
-
-/// As [`Disk::sync_dir`], with an error that tells a failed sync from a folder that could not be opened.
-pub(crate) fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-    let folder = open_dir(disk, dir)?;
-    folder.sync().context("sync", dir)
-}
-
-/// As [`replace_file`], but without syncing the folder: until its next sync a power loss may bring the old
-/// content back.
-pub(crate) fn replace_file_lazily(
-    disk: &dyn Disk,
-    path: &Path,
-    content: &[u8],
-) -> Result<(), StorageError> {
-    let beside = temporary_name(path);
-    let file = disk
-        .open(&beside, OpenMode::Create)
-        .context("create", &beside)?;
-    file.write_all_at(&mut [IoSlice::new(content)], 0)
-        .context("write", &beside)?;
-    file.sync_data().context("sync", &beside)?;
-    disk.rename(&beside, path).context("replace", path)
-}
-
-/// `{file name}.tmp`. It includes the extension, because the files of a segment differ only by that.
-fn temporary_name(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    name.into()
 }

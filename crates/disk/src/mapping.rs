@@ -51,6 +51,7 @@ impl Mapping {
     }
 
     /// Number of bytes in view.
+    #[inline]
     pub fn len(&self) -> usize {
         match &self.0 {
             View::Mapped(map) => map.len(),

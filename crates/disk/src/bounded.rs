@@ -22,8 +22,11 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::limits::{self, is_shortage};
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, OpenMode, Space};
+use crate::limits::{self, is_shortage};
+use crate::{DirEntry, DirHandle, DirLock, Disk, DiskFile, OpenMode, Space};
+
+/// The tracing target of this module. Operators' log filters refer to it, so it differs from the module path.
+const LOG_TARGET: &str = "dlog_storage::disk::bounded";
 
 /// How far the hand moves for each file that is opened beyond the limit. If all files on the way are in use
 /// or unsynced, the limit is exceeded for a while, so that opening stays quick.
@@ -114,22 +117,6 @@ impl KeptOpen {
         self.count().saturating_sub(self.most) > MIN_MARGIN.max(self.most / 4)
     }
 
-    /// Whether the limit was exceeded since the last call. The caller then schedules [`Self::close_excess`].
-    pub(crate) fn take_has_excess(&self) -> bool {
-        // Load first, because every append calls this.
-        self.has_excess.load(Ordering::Relaxed) && self.has_excess.swap(false, Ordering::Relaxed)
-    }
-
-    /// Syncs and closes the files beyond the limit. Waits for the disk.
-    pub(crate) fn close_excess(&self) {
-        for _ in 0..self.count() {
-            if self.count() <= self.most {
-                return;
-            }
-            self.sync_and_close(1, 1);
-        }
-    }
-
     /// Syncs and closes up to `wanted` of the next `steps` entries. Returns the number that it closed.
     fn sync_and_close(&self, wanted: usize, steps: usize) -> usize {
         let results = (0..steps).map_while(|_| self.pass_next(|open| open.sync_and_close()));
@@ -159,11 +146,6 @@ impl KeptOpen {
         closed > 0
     }
 
-    /// Whether [`Self::make_room`] has ever failed.
-    pub(crate) fn has_run_short(&self) -> bool {
-        self.has_run_short.load(Ordering::Relaxed)
-    }
-
     fn close_next_if_idle(&self) -> Option<bool> {
         self.pass_next(|open| open.close_if_idle())
     }
@@ -181,6 +163,30 @@ impl KeptOpen {
         }
         Some(is_closed)
     }
+}
+
+// The next three functions are not methods, because `dlog-storage` re-exports `KeptOpen` and they are not part of its API.
+
+/// Whether the limit was exceeded since the last call. The caller then schedules [`close_excess`].
+#[inline]
+pub fn take_has_excess(files: &KeptOpen) -> bool {
+    // Load first, because every append calls this.
+    files.has_excess.load(Ordering::Relaxed) && files.has_excess.swap(false, Ordering::Relaxed)
+}
+
+/// Syncs and closes the files beyond the limit. Waits for the disk.
+pub fn close_excess(files: &KeptOpen) {
+    for _ in 0..files.count() {
+        if files.count() <= files.most {
+            return;
+        }
+        files.sync_and_close(1, 1);
+    }
+}
+
+/// Whether [`KeptOpen::make_room`] has ever failed.
+pub fn has_run_short(files: &KeptOpen) -> bool {
+    files.has_run_short.load(Ordering::Relaxed)
 }
 
 /// The files and mappings that the logs of a process keep open.
@@ -246,7 +252,7 @@ impl BoundedDisk {
             if times.is_power_of_two() {
                 let reason = limits::explain_shortage(error).unwrap_or_default();
                 let kept_open = self.kept.files.count();
-                tracing::warn!(event = "files_short", times, kept_open, %reason, "a file cannot be opened, and none can be closed for it");
+                tracing::warn!(target: LOG_TARGET, event = "files_short", times, kept_open, %reason, "a file cannot be opened, and none can be closed for it");
             }
         }
         result

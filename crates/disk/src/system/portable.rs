@@ -6,7 +6,7 @@ use std::path::Path;
 
 #[cfg(target_os = "macos")]
 pub(crate) use super::macos::{allocate, space};
-use crate::disk::ExpectedUse;
+use super::types::{ExpectedUse, Space};
 
 pub(crate) const MORE_SYSTEM_FILES: &str = "raise the sysctl kern.maxfiles";
 
@@ -53,16 +53,16 @@ pub(crate) fn lower_thread_priority(_niceness: i32) -> io::Result<()> {
 }
 
 #[cfg(not(target_os = "macos"))]
-pub(crate) fn space(path: &Path) -> io::Result<crate::disk::Space> {
+pub(crate) fn space(path: &Path) -> io::Result<Space> {
     let stat = rustix::fs::statvfs(path)?;
     let blocks = [stat.f_blocks, stat.f_bfree, stat.f_bavail];
     Ok(space_of(stat.f_frsize, blocks))
 }
 
 /// The space of a file system, from its numbers of blocks.
-pub(super) fn space_of(block_bytes: u64, [all, free, usable]: [u64; 3]) -> crate::disk::Space {
+pub(super) fn space_of(block_bytes: u64, [all, free, usable]: [u64; 3]) -> Space {
     let bytes = |blocks: u64| blocks.saturating_mul(block_bytes);
-    crate::disk::Space {
+    Space {
         total_bytes: bytes(all),
         used_bytes: bytes(all.saturating_sub(free)),
         free_bytes: bytes(usable),

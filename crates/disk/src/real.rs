@@ -9,8 +9,9 @@ use std::os::unix::fs::{FileExt, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
+use crate::interface::create_missing_dirs;
 use crate::system;
+use crate::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,7 +48,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        super::create_missing_dirs(self, path, &|path| path.is_dir())
+        create_missing_dirs(self, path, &|path| path.is_dir())
     }
 
     fn make_private(&self, dir: &Path) -> io::Result<()> {
@@ -117,7 +118,7 @@ impl Disk for RealDisk {
     }
 
     fn ignores_case(&self, dir: &Path) -> bool {
-        dir.join(super::LOCK_FILE.to_ascii_uppercase()).exists()
+        dir.join(crate::LOCK_FILE.to_ascii_uppercase()).exists()
     }
 }
 
@@ -209,7 +210,7 @@ impl DiskFile for RealFile {
             return Ok(());
         }
         // Written zeros reserve the space, too.
-        super::write_zeros(self, self.len()?, len)
+        crate::write_zeros(self, self.len()?, len)
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
+use crate::interface::create_missing_dirs;
+use crate::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
 use content::{Content, SECTOR};
 use names::{Names, Node, NodeId};
 pub use random::{SplitMix, each_seed};
@@ -346,7 +347,7 @@ impl Disk for SimDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.state.lock().power()?;
         let exists = |path: &Path| self.state.lock().names.dir(path).is_ok();
-        super::create_missing_dirs(self, path, &exists)
+        create_missing_dirs(self, path, &exists)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -21,7 +21,7 @@ pub fn max_mappings() -> u64 {
 
 /// Whether something could not be opened or mapped because a limit was reached. It can be tried again when
 /// something else is closed.
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+pub fn is_shortage(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)
@@ -29,7 +29,7 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
 }
 
 /// Which limit was reached, its value, and how to raise it; `None` for other errors.
-pub(crate) fn explain_shortage(error: &io::Error) -> Option<String> {
+pub fn explain_shortage(error: &io::Error) -> Option<String> {
     match error.raw_os_error()? {
         libc::EMFILE => Some(format!(
             "out of open files: limit {}; raise `ulimit -n`, or LimitNOFILE= of the service",

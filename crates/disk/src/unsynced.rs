@@ -5,7 +5,8 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, RealDisk, Space};
+use crate::interface::create_missing_dirs;
+use crate::{DirEntry, DirHandle, DirLock, Disk, DiskFile, Mapping, OpenMode, RealDisk, Space};
 
 /// [`RealDisk`] with syncs that do nothing. Its files survive the end of the process. **A power loss can damage all of them.**
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,7 +36,7 @@ impl Disk for UnsyncedDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        super::create_missing_dirs(self, path, &|path| path.is_dir())
+        create_missing_dirs(self, path, &|path| path.is_dir())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
