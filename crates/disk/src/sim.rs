@@ -125,13 +125,14 @@ impl SimDisk {
         let state = self.state.lock();
         let mut random = SplitMix(seed);
         let names = state.names.after_power_loss(&mut random);
-        let files = names.files().map(|id| {
+        let mut files = BTreeMap::new();
+        for id in names.files() {
             let file = state.files.get(&id);
             let bytes = file.map(|file| file.after_power_loss(&mut random));
-            (id, Content::synced(bytes.unwrap_or_default()))
-        });
+            files.insert(id, Content::synced(bytes.unwrap_or_default()));
+        }
         Self::from_state(State {
-            files: files.collect(),
+            files,
             names,
             newest: state.newest,
             ..State::default()

@@ -150,7 +150,8 @@ fn sort_files(
         })
         .collect();
     segments.sort_by_key(|segment| segment.base_offset);
-    let bases: BTreeSet<i64> = segments.iter().map(|segment| segment.base_offset).collect();
+    let mut bases: BTreeSet<i64> = BTreeSet::new();
+    bases.extend(segments.iter().map(|segment| segment.base_offset));
     let snapshots: Vec<i64> = snapshots(files, checkpoint).collect();
     let leftovers = files
         .iter()

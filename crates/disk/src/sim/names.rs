@@ -179,7 +179,8 @@ impl Names {
             }
         }
         // The content of a folder that lost its name is lost, too.
-        let mut reachable = BTreeSet::from([ROOT]);
+        let mut reachable = BTreeSet::new();
+        reachable.insert(ROOT);
         let mut unseen = vec![ROOT];
         while let Some(dir) = unseen.pop() {
             let entries = names.range((dir, String::new())..(dir + 1, String::new()));

@@ -170,8 +170,9 @@ pub(super) fn file_numbers(disk: &dyn Disk, folder: &Path) -> Result<(BTreeSet<u
         .clone()
         .map(|(number, _)| number.saturating_add(1))
         .max();
-    let numbers = all.filter_map(|(number, is_journal)| is_journal.then_some(number));
-    Ok((numbers.collect(), next.unwrap_or(0)))
+    let mut numbers = BTreeSet::new();
+    numbers.extend(all.filter_map(|(number, is_journal)| is_journal.then_some(number)));
+    Ok((numbers, next.unwrap_or(0)))
 }
 
 /// Decides whether the state and the last use prove a loss. Then no entry is replayed.
@@ -213,7 +214,8 @@ fn replay(
     for file in listed {
         let mut folders = BTreeSet::new();
         let damage = read_entries(disk, &folder, *file, &mut buffer, |entries| {
-            let names: BTreeSet<_> = entries.iter().map(|entry| entry.folder).collect();
+            let mut names = BTreeSet::new();
+            names.extend(entries.iter().map(|entry| entry.folder));
             folders.extend(names.into_iter().map(str::to_owned));
             replay.apply(entries);
         })?;
@@ -233,7 +235,8 @@ fn first_state(
     options: &JournalOptions,
 ) -> State {
     let orphan = |folder: String| (folder.clone(), Stream::new(0, folder, None));
-    let orphans: Orphans = replayed.failed.into_iter().map(orphan).collect();
+    let mut orphans = Orphans::new();
+    orphans.extend(replayed.failed.into_iter().map(orphan));
     for (listed, folders) in replayed.files {
         unlisted.remove(&listed.number);
         let streams = folders.iter().filter_map(|folder| orphans.get(folder));

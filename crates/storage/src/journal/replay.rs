@@ -265,14 +265,13 @@ impl<'a> Replay<'a> {
     /// Syncs what was written. Returns the logs that could not be replayed, by folder.
     pub(super) fn finish(mut self) -> BTreeMap<String, StorageError> {
         self.sync();
-        let failed = self
-            .targets
-            .into_iter()
-            .filter_map(|(folder, target)| match target {
-                Target::Failed(error) => Some((folder, error)),
-                Target::Stream(..) | Target::Outdated => None,
-            });
-        failed.collect()
+        let mut failed = BTreeMap::new();
+        for (directory, target) in self.targets {
+            if let Target::Failed(error) = target {
+                failed.insert(directory, error);
+            }
+        }
+        failed
     }
 }
 

@@ -36,8 +36,10 @@ impl Journal {
             first_segment: found.whole().map_or(0, |found| found.segment),
             cuts: BTreeMap::new(),
         };
+        let mut orphans = Orphans::new();
+        orphans.insert(folder.to_owned(), stream);
         let mut copied = Ok(());
-        core.read_orphans(&Orphans::from([(folder.to_owned(), stream)]), |entries| {
+        core.read_orphans(&orphans, |entries| {
             if copied.is_ok() {
                 copied = entries.iter().try_for_each(|entry| copies.add(entry));
             }

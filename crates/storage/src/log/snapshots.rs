@@ -216,11 +216,13 @@ pub(super) fn snapshot_of(
     producers: &ProducerStates,
     active: Option<&Arc<Segment>>,
 ) -> Option<Snapshot> {
-    let aborted: BTreeMap<i64, AbortedFacts> = active
-        .into_iter()
-        .map(|segment| (segment.base_offset(), segment.aborted_facts()))
-        .filter(|(_, facts)| facts.entries > 0)
-        .collect();
+    let mut aborted: BTreeMap<i64, AbortedFacts> = BTreeMap::new();
+    aborted.extend(
+        active
+            .into_iter()
+            .map(|segment| (segment.base_offset(), segment.aborted_facts()))
+            .filter(|(_, facts)| facts.entries > 0),
+    );
     let forgets = is_planted(Fault::DroppedProducerSnapshot);
     (!producers.is_empty() || !aborted.is_empty()).then(|| Snapshot {
         states: if forgets {

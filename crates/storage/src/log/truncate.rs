@@ -364,7 +364,8 @@ impl TruncationTarget {
         });
         // The manifest has those of earlier segments.
         let last = (last.entries > 0).then_some((self.end.segment, last));
-        let aborted: BTreeMap<i64, AbortedFacts> = last.into_iter().collect();
+        let mut aborted: BTreeMap<i64, AbortedFacts> = BTreeMap::new();
+        aborted.extend(last);
         if self.producers.is_empty() && aborted.is_empty() {
             return Ok(None);
         }

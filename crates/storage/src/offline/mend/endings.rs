@@ -104,15 +104,16 @@ impl Endings {
         let with_offloaded = stored.filter(|stored| stored.offloaded.is_some());
         let at_start = with_offloaded.and_then(|it| read_snapshot(disk, dir, it.log_start));
         let begun = at_start.iter().flat_map(|it| it.states.open_transactions());
-        let open = begun.map(|(producer_id, it, _)| {
-            let open = Open {
+        let mut open = BTreeMap::new();
+        for (producer_id, it, _) in begun {
+            let transaction = Open {
                 first_offset: it.first_offset,
                 producer_epoch: it.producer_epoch,
             };
-            (producer_id, open)
-        });
+            open.insert(producer_id, transaction);
+        }
         Self {
-            open: open.collect(),
+            open,
             gaps: Vec::new(),
             known,
         }
@@ -173,7 +174,8 @@ impl Endings {
             committed: false,
             first_offset: Some(entry.first_offset),
         });
-        let mut all: BTreeMap<i64, Ended> = markers.into_iter().map(|it| (it.offset, it)).collect();
+        let mut all: BTreeMap<i64, Ended> = BTreeMap::new();
+        all.extend(markers.into_iter().map(|it| (it.offset, it)));
         all.extend(listed.map(|ended| (ended.offset, ended)));
         for ended in all.into_values().filter(|it| offsets.contains(&it.offset)) {
             let Some(open) = self.open.remove(&ended.producer_id) else {
@@ -235,8 +237,11 @@ impl Endings {
     /// The markers to write, by the first offset of their gap.
     pub(super) fn finish(mut self) -> BTreeMap<i64, Vec<Ending>> {
         self.settle();
-        let gaps = self.gaps.into_iter();
-        gaps.map(|gap| (gap.offsets.start, gap.markers())).collect()
+        let mut markers = BTreeMap::new();
+        for gap in self.gaps {
+            markers.insert(gap.offsets.start, gap.markers());
+        }
+        markers
     }
 }
 
@@ -244,7 +249,8 @@ impl Gap {
     /// All markers, ascending. Those whose offset is not known get one that is free and before the producer's next
     /// transaction. There is one, because they all were there.
     fn markers(self) -> Vec<Ending> {
-        let taken: BTreeSet<i64> = self.exact.iter().map(|ending| ending.offset).collect();
+        let mut taken: BTreeSet<i64> = BTreeSet::new();
+        taken.extend(self.exact.iter().map(|ending| ending.offset));
         let mut free = self.offsets.filter(|offset| !taken.contains(offset));
         let mut committed = self.committed;
         committed.sort_by_key(|ending| ending.offset);
