@@ -115,8 +115,9 @@ impl Offsets {
         if let Some(partitions) = self.topics.get_mut(topic) {
             partitions.insert(partition, offset);
         } else {
-            self.topics
-                .insert(names.intern(topic), BTreeMap::from([(partition, offset)]));
+            let mut partitions = BTreeMap::new();
+            partitions.insert(partition, offset);
+            self.topics.insert(names.intern(topic), partitions);
         }
     }
 

@@ -226,9 +226,11 @@ impl Writes {
                 continue;
             }
             let covered = covered.get_or_insert_with(|| {
-                let keys = keys.iter();
-                keys.map(|key| ((&*key.topic, key.partition), key.value.is_none()))
-                    .collect()
+                let mut is_deletion = BTreeMap::new();
+                for key in keys {
+                    is_deletion.insert((&*key.topic, key.partition), key.value.is_none());
+                }
+                is_deletion
             });
             let by =
                 |change: &OffsetChange| covered.get(&(&*change.topic, change.partition)).copied();

@@ -68,11 +68,8 @@ impl Classic {
         if !self.is_leader(&request.member_id) || self.assignment_write.is_some() {
             return;
         }
-        let mut assignments: BTreeMap<MemberId, Bytes> = self
-            .members
-            .keys()
-            .map(|id| (id.clone(), Bytes::new()))
-            .collect();
+        let mut assignments: BTreeMap<MemberId, Bytes> = BTreeMap::new();
+        assignments.extend(self.members.keys().map(|id| (id.clone(), Bytes::new())));
         for (member_id, assignment) in request.assignments {
             if let Some(slot) = assignments.get_mut(member_id.as_str()) {
                 *slot = assignment;

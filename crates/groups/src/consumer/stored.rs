@@ -119,11 +119,12 @@ impl ConsumerGroup {
             }
             self.refresh_session(id, time);
         }
-        let wanted: BTreeMap<Expression, Resolved> =
-            std::mem::take(&mut self.subscriptions.resolved)
-                .into_iter()
-                .filter(|(expression, _)| self.subscriptions.has_expression(expression))
-                .collect();
+        let mut wanted: BTreeMap<Expression, Resolved> = BTreeMap::new();
+        for (expression, resolved) in std::mem::take(&mut self.subscriptions.resolved) {
+            if self.subscriptions.has_expression(&expression) {
+                wanted.insert(expression, resolved);
+            }
+        }
         self.subscriptions.resolved = wanted;
     }
 

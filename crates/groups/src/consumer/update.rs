@@ -256,15 +256,13 @@ impl ConsumerGroup {
             let id = topics.get(name)?.id;
             ordered.binary_search_by_key(&id, |topic| topic.id).ok()
         };
-        let indexed: BTreeMap<Wish<'_>, Arc<[usize]>> = wishes
-            .iter()
-            .map(|(wish, names)| {
-                let mut indexes: Vec<usize> = names.iter().filter_map(index_of).collect();
-                indexes.sort_unstable();
-                indexes.dedup();
-                (*wish, indexes.into())
-            })
-            .collect();
+        let mut indexed: BTreeMap<Wish<'_>, Arc<[usize]>> = BTreeMap::new();
+        for (wish, names) in &wishes {
+            let mut indexes: Vec<usize> = names.iter().filter_map(index_of).collect();
+            indexes.sort_unstable();
+            indexes.dedup();
+            indexed.insert(*wish, indexes.into());
+        }
         let members = self.members.values().map(|member| {
             let wish: Wish<'_> = (&member.topic_names, member.topic_regex.as_ref());
             MemberSpec {

@@ -108,11 +108,13 @@ impl GroupCoordinator {
             .map(|(topic, partition, _)| (topic, partition));
         let open = self.writes.open_offsets(group_id);
         let waiting = group.transactional.partitions();
-        let keys: BTreeSet<(Arc<str>, i32)> = committed
-            .chain(open)
-            .chain(waiting)
-            .map(|(topic, partition)| (topic.clone(), partition))
-            .collect();
+        let mut keys: BTreeSet<(Arc<str>, i32)> = BTreeSet::new();
+        keys.extend(
+            committed
+                .chain(open)
+                .chain(waiting)
+                .map(|(topic, partition)| (topic.clone(), partition)),
+        );
         let changes: Vec<OffsetChange> = keys
             .into_iter()
             .map(|(topic, partition)| OffsetChange::delete(topic, partition))

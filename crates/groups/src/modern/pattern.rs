@@ -84,8 +84,10 @@ impl Resolved {
     /// A result that was loaded from the log. The metadata version in the record is ignored, because it was
     /// counted by an earlier run of the server.
     pub(crate) fn restored(topics: impl IntoIterator<Item = String>, timestamp_ms: i64) -> Self {
+        let mut names = BTreeSet::new();
+        names.extend(topics.into_iter().map(String::into_boxed_str));
         Self {
-            topics: Arc::new(topics.into_iter().map(String::into_boxed_str).collect()),
+            topics: Arc::new(names),
             version: u64::MAX,
             timestamp_ms,
             matched_ms: None,

@@ -140,12 +140,8 @@ impl Subscriptions {
             return metadata_hash(catalog, self.names.keys().map(|name| &**name));
         }
         let matched = self.resolved.values().flat_map(Resolved::topics);
-        let all: BTreeSet<&str> = self
-            .names
-            .keys()
-            .map(|name| &**name)
-            .chain(matched)
-            .collect();
+        let mut all: BTreeSet<&str> = BTreeSet::new();
+        all.extend(self.names.keys().map(|name| &**name).chain(matched));
         metadata_hash(catalog, all.into_iter())
     }
 }

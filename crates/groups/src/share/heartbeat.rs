@@ -176,8 +176,8 @@ impl ShareGroup {
     /// Whether a subscribed and initialised partition is assigned to no member.
     fn has_unassigned(&self) -> bool {
         let targets = self.target.members();
-        let given: BTreeSet<TopicIdPartition> =
-            targets.flat_map(|(_, parts)| parts.iter()).collect();
+        let mut given: BTreeSet<TopicIdPartition> = BTreeSet::new();
+        given.extend(targets.flat_map(|(_, parts)| parts.iter()));
         self.state_partitions
             .initialized_named()
             .any(|(name, part)| self.subscriptions.contains(name) && !given.contains(&part))
@@ -202,10 +202,8 @@ impl ShareGroup {
                 current: self.target.of(&member.id),
             })
             .collect();
-        let asked: BTreeSet<Uuid> = candidates
-            .iter()
-            .flat_map(|c| c.topics.iter().copied())
-            .collect();
+        let mut asked: BTreeSet<Uuid> = BTreeSet::new();
+        asked.extend(candidates.iter().flat_map(|c| c.topics.iter().copied()));
         let parts: Vec<TopicIdPartition> = asked
             .into_iter()
             .flat_map(|id| self.state_partitions.of_topic(id))
@@ -324,5 +322,7 @@ fn topic_ids(member: &Member, ctx: &Ctx<'_>) -> BTreeSet<Uuid> {
         .topic_names
         .iter()
         .filter_map(|name| ctx.topics.topic(name));
-    found.map(|topic| topic.id).collect()
+    let mut ids = BTreeSet::new();
+    ids.extend(found.map(|topic| topic.id));
+    ids
 }

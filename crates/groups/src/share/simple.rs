@@ -53,9 +53,11 @@ pub(super) fn assign(
             deal(members, &readers, pool, wanted_sharing, &mut dealt);
         }
     }
-    let each = members.iter().zip(dealt);
-    each.map(|(member, parts)| (member.id.clone(), parts.into_iter().collect()))
-        .collect()
+    let mut assigned = BTreeMap::new();
+    for (member, parts) in members.iter().zip(dealt) {
+        assigned.insert(member.id.clone(), parts.into_iter().collect());
+    }
+    assigned
 }
 
 /// Distributes the partitions of `pool` to the members in `readers`. Each partition gets `wanted_sharing` members if there are

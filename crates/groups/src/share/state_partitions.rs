@@ -99,15 +99,20 @@ impl StatePartitions {
             .into_iter()
             .flatten()
             .flat_map(|e| e.partitions.iter().copied());
-        let each: BTreeSet<i32> = partitions.collect();
-        each.into_iter().map(|partition| (id, partition)).collect()
+        let mut distinct = BTreeSet::new();
+        distinct.extend(partitions);
+        distinct
+            .into_iter()
+            .map(|partition| (id, partition))
+            .collect()
     }
 
     /// Topics with state, also if it is being initialised or deleted.
     pub(super) fn topics(&self) -> Vec<Uuid> {
         let ids = self.initialized.keys().chain(self.initializing.keys());
-        let each: BTreeSet<Uuid> = ids.chain(self.deleting.keys()).copied().collect();
-        each.into_iter().collect()
+        let mut distinct = BTreeSet::new();
+        distinct.extend(ids.chain(self.deleting.keys()).copied());
+        distinct.into_iter().collect()
     }
 
     pub(super) fn is_deleting(&self, id: Uuid) -> bool {
@@ -226,19 +231,23 @@ impl StatePartitions {
         self.is_stored = value.is_some();
         let value = value.unwrap_or_default();
         let entries = |topics: Vec<SharePartitionsOf>| -> TopicEntries {
-            let each = topics.into_iter().map(|(id, name, partitions)| {
-                let entry = TopicEntry {
+            let mut entries = TopicEntries::new();
+            for (id, name, partitions) in topics {
+                let mut entry = TopicEntry {
                     name: name.into(),
-                    partitions: partitions.into_iter().collect(),
+                    partitions: BTreeSet::new(),
                 };
-                (id, entry)
-            });
-            each.collect()
+                entry.partitions.extend(partitions);
+                entries.insert(id, entry);
+            }
+            entries
         };
         self.initializing = entries(value.initializing);
         self.initialized = entries(value.initialized);
-        let deleting = value.deleting.into_iter();
-        self.deleting = deleting.map(|(id, name)| (id, name.into())).collect();
+        self.deleting.clear();
+        for (id, name) in value.deleting {
+            self.deleting.insert(id, name.into());
+        }
         // Requests from before the restart are lost, so let the next heartbeat repeat them.
         self.asked_ms.clear();
     }

@@ -45,10 +45,12 @@ impl Layout {
             metadata_hash: metadata_hash(catalog, topology.topics()),
             ..Self::default()
         };
-        let existing: Counts<'_> = topology
-            .topics()
-            .filter_map(|name| Some((name, partitions_of(catalog, name)?)))
-            .collect();
+        let mut existing = Counts::new();
+        existing.extend(
+            topology
+                .topics()
+                .filter_map(|name| Some((name, partitions_of(catalog, name)?))),
+        );
         match missing_topics(topology, &existing) {
             Err(problem) => layout.problem = Some(problem),
             Ok(missing) if missing.is_empty() => {
@@ -57,10 +59,13 @@ impl Layout {
                     is_stateful: !part.changelogs.is_empty(),
                 };
                 let parts = topology.subtopologies.iter();
-                layout.tasks = parts.map(|it| (it.id.as_str().into(), range(it))).collect();
+                let tasks = parts.map(|it| (it.id.as_str().into(), range(it)));
+                layout.tasks.extend(tasks);
             }
             Ok(missing) => {
-                let names = summary(missing.iter().map(|it| it.name.as_str()).collect());
+                let mut names = BTreeSet::new();
+                names.extend(missing.iter().map(|it| it.name.as_str()));
+                let names = summary(names);
                 let detail = format!("Internal topics are missing: {names}");
                 layout.problem = Some(Status {
                     code: status::MISSING_INTERNAL_TOPICS,
@@ -87,7 +92,8 @@ fn missing_topics(
         .iter()
         .flat_map(|it| &it.source_topics)
         .map(String::as_str);
-    let missing: BTreeSet<&str> = sources.filter(|it| !existing.contains_key(it)).collect();
+    let mut missing: BTreeSet<&str> = BTreeSet::new();
+    missing.extend(sources.filter(|it| !existing.contains_key(it)));
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(missing));
         return Err(Status {
@@ -142,7 +148,8 @@ pub(super) fn repartition_counts<'a>(
         .iter()
         .flat_map(|it| &it.repartition_sources)
         .filter(|it| it.partitions != 0);
-    let mut counts: Counts<'a> = fixed.map(|it| (it.name.as_str(), it.partitions)).collect();
+    let mut counts: Counts<'a> = Counts::new();
+    counts.extend(fixed.map(|it| (it.name.as_str(), it.partitions)));
     // Each pass looks at one number for each subtopology, not at all its inputs.
     let (mut largest, mut readers) = (Vec::new(), BTreeMap::new());
     for (at, part) in parts.iter().enumerate() {
@@ -192,10 +199,9 @@ fn copartition<'a>(
         .iter()
         .filter_map(|at| part.repartition_sources.get(index(at)));
     let (fixed, flexible): (Vec<_>, Vec<_>) = repartitions.partition(|it| it.partitions != 0);
-    let given = sources.chain(fixed.iter().map(|it| &it.name));
-    let given: Counts<'a> = given
-        .filter_map(|it| Some((it.as_str(), *counts.get(it.as_str())?)))
-        .collect();
+    let names = sources.chain(fixed.iter().map(|it| &it.name));
+    let mut given = Counts::new();
+    given.extend(names.filter_map(|it| Some((it.as_str(), *counts.get(it.as_str())?))));
     if given.values().min() != given.values().max() {
         let all: Vec<String> = given
             .iter()

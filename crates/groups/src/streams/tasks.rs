@@ -32,7 +32,8 @@ pub(super) fn each_task(ids: &[TaskIds]) -> impl Iterator<Item = Task> {
 pub(super) fn from_lists(active: &[TaskIds], standby: &[TaskIds]) -> Tasks {
     let standby = each_task(standby).map(|task| (task, Role::Standby));
     let active = each_task(active).map(|task| (task, Role::Active));
-    let mut tasks: Tasks = standby.collect();
+    let mut tasks = Tasks::new();
+    tasks.extend(standby);
     tasks.extend(active);
     tasks
 }

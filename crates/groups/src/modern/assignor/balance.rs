@@ -24,10 +24,11 @@ pub(super) fn assign(spec: &Spec<'_>) -> Assigned {
     let mut balance = Balance::keep(spec);
     balance.hand_out();
     balance.even_out();
-    let assigned = spec.members.iter().zip(balance.has);
+    let mut assigned = Assigned::new();
+    for (member, topics) in spec.members.iter().zip(balance.has) {
+        assigned.insert(member.id.clone(), topics.into_iter().flatten().collect());
+    }
     assigned
-        .map(|(member, topics)| (member.id.clone(), topics.into_iter().flatten().collect()))
-        .collect()
 }
 
 impl<'a> Balance<'a> {

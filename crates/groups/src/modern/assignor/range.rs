@@ -29,8 +29,9 @@ pub(super) fn assign(spec: &Spec<'_>) -> Assigned {
             parts[reader].extend(next.by_ref().take(share));
         }
     }
-    let assigned = spec.members.iter().zip(parts);
+    let mut assigned = Assigned::new();
+    for (member, parts) in spec.members.iter().zip(parts) {
+        assigned.insert(member.id.clone(), parts.into_iter().collect());
+    }
     assigned
-        .map(|(member, parts)| (member.id.clone(), parts.into_iter().collect()))
-        .collect()
 }

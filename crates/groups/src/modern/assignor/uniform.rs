@@ -56,8 +56,9 @@ pub(super) fn assign(spec: &Spec<'_>) -> Assigned {
             has.extend(free.next());
         }
     }
-    let assigned = spec.members.iter().zip(kept);
+    let mut assigned = Assigned::new();
+    for (member, parts) in spec.members.iter().zip(kept) {
+        assigned.insert(member.id.clone(), parts.into_iter().collect());
+    }
     assigned
-        .map(|(member, parts)| (member.id.clone(), parts.into_iter().collect()))
-        .collect()
 }
