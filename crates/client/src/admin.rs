@@ -473,7 +473,8 @@ impl Client {
         let mut replicas = BTreeMap::<String, BTreeMap<i32, usize>>::new();
         for topic in topics {
             let partitions = topic.partitions.iter();
-            let counts = partitions.map(|it| (it.index, it.replicas.len())).collect();
+            let mut counts = BTreeMap::new();
+            counts.extend(partitions.map(|it| (it.index, it.replicas.len())));
             replicas.insert(topic.name, counts);
         }
         for moves in [before, after] {
@@ -488,10 +489,11 @@ impl Client {
             }
         }
         let largest = |counts: BTreeMap<i32, usize>| counts.into_values().max().unwrap_or(0);
-        let topics = replicas.into_iter();
-        Ok(topics
-            .map(|(name, counts)| (name, largest(counts)))
-            .collect())
+        let mut factors = BTreeMap::new();
+        for (name, counts) in replicas {
+            factors.insert(name, largest(counts));
+        }
+        Ok(factors)
     }
 
     /// Removes a broker that will not come back.
@@ -588,7 +590,8 @@ fn check_altered(answer: &IncrementalAlterConfigsResponse, of: &dyn Display) -> 
 /// Chooses `count` replicas for each partition: first the existing ones, then brokers in other racks, and among those the brokers
 /// with the fewest replicas of the topic.
 fn spread(topic: &TopicInfo, brokers: &[BrokerInfo], count: usize) -> Vec<(i32, Vec<i32>)> {
-    let mut load: BTreeMap<i32, usize> = brokers.iter().map(|broker| (broker.id, 0)).collect();
+    let mut load: BTreeMap<i32, usize> = BTreeMap::new();
+    load.extend(brokers.iter().map(|broker| (broker.id, 0)));
     let is_there = |node: &i32| brokers.iter().any(|broker| broker.id == *node);
     let mut spread = Vec::new();
     for partition in &topic.partitions {

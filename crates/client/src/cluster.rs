@@ -606,10 +606,9 @@ impl Client {
             .topics
             .iter()
             .filter_map(|topic| Some((topic.name.as_ref()?.to_string(), info(topic, ""))));
-        Ok((
-            answer.cluster_id.as_ref().map(ToString::to_string),
-            topics.collect(),
-        ))
+        let mut by_name = BTreeMap::new();
+        by_name.extend(topics);
+        Ok((answer.cluster_id.as_ref().map(ToString::to_string), by_name))
     }
 
     /// The cluster as a whole.

@@ -4,7 +4,7 @@
 //! connection is closed, because all later ones would be late as well. The time in which answers arrive does not count, and a
 //! large request has more time: see [`dlog_env::transfer`]. Neither does a pause that the broker has announced.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
 use std::marker::PhantomData;
 use std::pin::pin;
@@ -202,8 +202,10 @@ impl Connection {
     async fn negotiate(&mut self, cluster_id: Option<&str>) -> Result<()> {
         const NEWEST: i16 = 3;
         let expected = cluster_id.map(|id| (CLUSTER_TAG, Bytes::from(id.to_owned())));
+        let mut tagged_fields = BTreeMap::new();
+        tagged_fields.extend(expected);
         let request = ApiVersionsRequest::default()
-            .with_unknown_tagged_fields(expected.into_iter().collect())
+            .with_unknown_tagged_fields(tagged_fields)
             .with_client_software_name(StrBytes::from_static_str("dlog"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let prepared = self.requests.encode(&request, NEWEST)?;

@@ -252,7 +252,9 @@ impl Client {
     ) -> Result<BTreeMap<i32, i64>> {
         let timestamp = match position {
             Position::Offset(offset) => {
-                return Ok(partitions.iter().map(|index| (*index, offset)).collect());
+                let mut offsets = BTreeMap::new();
+                offsets.extend(partitions.iter().map(|index| (*index, offset)));
+                return Ok(offsets);
             }
             Position::Last(count) => {
                 return self.last_records(topic, partitions, count, committed).await;

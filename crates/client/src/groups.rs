@@ -447,16 +447,17 @@ async fn share_group(coordinator: &Connection, group: &str) -> Result<GroupInfo>
     let found = only(answer.groups, &what)?;
     ClientError::check(found.error_code, what, found.error_message.as_deref())?;
     let members = found.members.into_iter().map(|member| {
-        let assigned = member.assignment.topic_partitions.into_iter();
+        let mut assigned = Partitions::new();
+        for topic in member.assignment.topic_partitions {
+            assigned.insert(topic.topic_name.to_string(), topic.partitions);
+        }
         GroupMember {
             member_id: member.member_id.to_string(),
             instance_id: None,
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
             epoch: Some(member.member_epoch),
-            assigned: assigned
-                .map(|topic| (topic.topic_name.to_string(), topic.partitions))
-                .collect(),
+            assigned,
             target: None,
         }
     });
@@ -504,10 +505,11 @@ fn of_consumer_group(found: DescribedGroup) -> GroupInfo {
 }
 
 fn partitions(assignment: &Assignment) -> Partitions {
-    let topics = assignment.topic_partitions.iter();
-    topics
-        .map(|topic| (topic.topic_name.to_string(), topic.partitions.clone()))
-        .collect()
+    let mut partitions = Partitions::new();
+    for topic in &assignment.topic_partitions {
+        partitions.insert(topic.topic_name.to_string(), topic.partitions.clone());
+    }
+    partitions
 }
 
 async fn classic_group(coordinator: &Connection, group: &str) -> Result<GroupInfo> {
@@ -555,7 +557,9 @@ fn classic_assignment(bytes: &[u8]) -> Result<Partitions, FieldError> {
         let name = reader.str("topic")?.to_owned();
         Ok((name, reader.values("partitions", FieldReader::i32)?))
     })?;
-    Ok(topics.into_iter().collect())
+    let mut partitions = Partitions::new();
+    partitions.extend(topics);
+    Ok(partitions)
 }
 
 #[cfg(test)]

@@ -23,9 +23,11 @@ impl Client {
         let firsts = self.list_offsets(topic, partitions, -2, committed).await?;
         let ends = self.list_offsets(topic, partitions, -1, committed).await?;
         let first = |partition| firsts.get(partition).copied().unwrap_or(0);
-        let logs = { ends.iter() }.map(|(partition, end)| (*partition, (first(partition), *end)));
-        self.last_between(topic, &logs.collect(), count, committed)
-            .await
+        let mut logs = BTreeMap::new();
+        for (partition, end) in &ends {
+            logs.insert(*partition, (first(partition), *end));
+        }
+        self.last_between(topic, &logs, count, committed).await
     }
 
     /// As [`Client::last_records`], given the first offset and the end of each partition.
@@ -37,7 +39,9 @@ impl Client {
         committed: bool,
     ) -> Result<Offsets> {
         if count <= 0 {
-            return Ok(logs.iter().map(|(at, (_, end))| (*at, *end)).collect());
+            let mut ends = Offsets::new();
+            ends.extend(logs.iter().map(|(at, (_, end))| (*at, *end)));
+            return Ok(ends);
         }
         let mut found = Offsets::new();
         // More offsets than records, because some may belong to transaction markers.
@@ -90,7 +94,8 @@ impl Client {
         let there =
             { ends.iter() }.filter_map(|(index, end)| Some((*index, (*firsts.get(index)?, *end))));
         let counted = there.map(async |(index, (first, end))| {
-            let log = BTreeMap::from([(index, (first, end))]);
+            let mut log = BTreeMap::new();
+            log.insert(index, (first, end));
             let offset = match self.last_between(topic, &log, count, committed).await {
                 Ok(found) => found.get(&index).copied().unwrap_or(end),
                 Err(ClientError::Record { .. }) => end.saturating_sub(count).max(first),
@@ -122,8 +127,8 @@ impl Client {
         };
         let ranges = between.iter().map(|(at, (start, end))| (*at, *start..*end));
         let mut reader = RangeReader::new(self.clone(), topic, ranges, config);
-        let mut newest: BTreeMap<i32, VecDeque<i64>> =
-            between.keys().map(|at| (*at, VecDeque::new())).collect();
+        let mut newest: BTreeMap<i32, VecDeque<i64>> = BTreeMap::new();
+        newest.extend(between.keys().map(|at| (*at, VecDeque::new())));
         while let Some(answers) = reader.read(self.timeout()).await? {
             for fetched in answers {
                 let end = between.get(&fetched.partition).map_or(0, |(_, end)| *end);

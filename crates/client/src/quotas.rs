@@ -27,17 +27,20 @@ impl Client {
             .await?;
         let message = answer.error_message.as_deref();
         ClientError::check(answer.error_code, || "list quotas".to_owned(), message)?;
-        let entries = answer.entries.unwrap_or_default().into_iter();
-        let entries = entries.map(|entry| {
-            let target = entry.entity.into_iter().map(|part| {
+        let mut quotas = BTreeMap::new();
+        for entry in answer.entries.unwrap_or_default() {
+            let mut target = QuotaTarget::new();
+            for part in entry.entity {
                 let name = part.entity_name.map(|name| name.to_string());
-                (part.entity_type.to_string(), name)
-            });
-            let values = entry.values.into_iter();
-            let values = values.map(|value| (value.key.to_string(), value.value));
-            (target.collect(), values.collect())
-        });
-        Ok(entries.collect())
+                target.insert(part.entity_type.to_string(), name);
+            }
+            let mut values = QuotaValues::new();
+            for value in entry.values {
+                values.insert(value.key.to_string(), value.value);
+            }
+            quotas.insert(target, values);
+        }
+        Ok(quotas)
     }
 
     /// Sets (`Some`) and removes (`None`) quotas of some clients.

@@ -99,6 +99,8 @@ impl Client {
             .offsets(topic, partitions, Position::End, false)
             .await?;
         let range = |(at, end)| (at, starts.get(&at).copied().unwrap_or(0)..end);
-        Ok(ends.into_iter().map(range).collect())
+        let mut ranges = BTreeMap::new();
+        ranges.extend(ends.into_iter().map(range));
+        Ok(ranges)
     }
 }

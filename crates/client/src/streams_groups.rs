@@ -57,7 +57,9 @@ impl Client {
                     },
                 )
             });
-        Ok(members.collect())
+        let mut by_member = BTreeMap::new();
+        by_member.extend(members);
+        Ok(by_member)
     }
 }
 
@@ -128,5 +130,7 @@ async fn input_sizes(broker: &Connection, group: &DescribedGroup) -> Result<BTre
     let topics = broker.call(&request, 12).await?.topics.into_iter();
     let sizes =
         topics.filter_map(|it| Some((it.name?.to_string(), it.partitions.len().try_into().ok()?)));
-    Ok(sizes.collect())
+    let mut by_topic = BTreeMap::new();
+    by_topic.extend(sizes);
+    Ok(by_topic)
 }

@@ -134,7 +134,10 @@ impl Client {
         let state = answer.transaction_states.into_iter().next();
         let state = state.ok_or_else(|| ClientError::Incomplete { what: what() })?;
         ClientError::check(state.error_code, what, None)?;
-        let partitions = state.topics.into_iter();
+        let mut partitions = BTreeMap::new();
+        for topic in state.topics {
+            partitions.insert(topic.topic.to_string(), topic.partitions);
+        }
         Ok(TransactionInfo {
             transactional_id: state.transactional_id.to_string(),
             state: state.transaction_state.to_string(),
@@ -142,9 +145,7 @@ impl Client {
             producer_epoch: state.producer_epoch,
             timeout_ms: state.transaction_timeout_ms,
             start_ms: state.transaction_start_time_ms,
-            partitions: partitions
-                .map(|topic| (topic.topic.to_string(), topic.partitions))
-                .collect(),
+            partitions,
         })
     }
 

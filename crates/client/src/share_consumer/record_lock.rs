@@ -157,14 +157,15 @@ impl AcknowledgementQueue {
         let is_renewal = all.iter().any(|it| it.kind == RENEW);
         let reasons = Vec::from_iter(all.iter().filter_map(|it| it.reason.clone()));
         let sent = session.acknowledge_with_reasons(by_topic(&all), is_renewal, &reasons);
-        let results = match sent.await {
-            Ok(results) => BTreeMap::from_iter(results),
+        let mut results = BTreeMap::new();
+        match sent.await {
+            Ok(received) => results.extend(received),
             Err(error) => {
                 all.into_iter()
                     .for_each(|it| it.finish(Err(self.copy_of(&error))));
                 return Vec::new();
             }
-        };
+        }
         let (is_single, mut refused) = (all.len() == 1, Vec::new());
         for one in all {
             let what = || {

@@ -241,16 +241,15 @@ fn offsets(offsets: &[PartitionOffset]) -> Result<BTreeMap<TopicPartition, i64>,
     if offsets.is_empty() {
         return Err(invalid("offsets is empty"));
     }
-    offsets
-        .iter()
-        .map(|offset| match offset.offset {
-            0.. => Ok((
-                (offset.topic.as_str().into(), offset.partition),
-                offset.offset,
-            )),
-            below => Err(invalid(&format!("offset {below} must not be negative"))),
-        })
-        .collect()
+    let mut by_partition = BTreeMap::new();
+    for entry in offsets {
+        let offset = entry.offset;
+        if offset < 0 {
+            return Err(invalid(&format!("offset {offset} must not be negative")));
+        }
+        by_partition.insert((entry.topic.as_str().into(), entry.partition), offset);
+    }
+    Ok(by_partition)
 }
 
 /// The current offset of a position.

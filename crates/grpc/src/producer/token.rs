@@ -113,10 +113,11 @@ impl Token {
             return None;
         }
         let content = Content::decode(content).ok()?;
-        let next = content.next.into_iter().map(|next| {
-            let is_there = (0..content.partitions).contains(&next.partition);
-            Some((next.partition, next.identity().filter(|_| is_there)?))
-        });
+        let mut next = BTreeMap::new();
+        for entry in content.next {
+            let exists = (0..content.partitions).contains(&entry.partition);
+            next.insert(entry.partition, entry.identity().filter(|_| exists)?);
+        }
         let mut led = content.led.iter();
         if led.any(|partition| !(0..content.partitions).contains(partition)) {
             return None;
@@ -131,7 +132,7 @@ impl Token {
             },
             messages: content.messages,
             first: content.first?.identity()?,
-            next: next.collect::<Option<_>>()?,
+            next,
         })
     }
 

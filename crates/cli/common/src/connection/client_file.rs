@@ -134,12 +134,11 @@ impl Settings {
                 .map(|(name, value)| (name.trim().to_owned(), value.to_owned()))
                 .collect();
         }
-        let pairs = pairs.into_iter();
-        Self(
-            pairs
-                .map(|(name, value)| (name, value.trim().to_owned()))
-                .collect(),
-        )
+        let mut properties = BTreeMap::new();
+        for (name, value) in pairs {
+            properties.insert(name, value.trim().to_owned());
+        }
+        Self(properties)
     }
 
     /// The value of the first of these names that has one.

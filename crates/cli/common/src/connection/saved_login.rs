@@ -143,7 +143,9 @@ impl LoginFile {
         let addresses = bootstrap
             .split(',')
             .map(|it| without_listener_name(it.trim()));
-        let name = digest_of(BTreeSet::from_iter(addresses.filter(|it| !it.is_empty())));
+        let mut sorted = BTreeSet::new();
+        sorted.extend(addresses.filter(|it| !it.is_empty()));
+        let name = digest_of(sorted);
         let folder = directories::ProjectDirs::from("", "", "dlog")?
             .config_dir()
             .join("logins");

@@ -216,10 +216,10 @@ async fn begin_at(client: &Client, group: &str, topic: &str, from: Position) -> 
         return Ok(());
     }
     let offsets = client.offsets(topic, &new, from, false).await?;
-    let offsets = offsets.into_iter();
-    let starts: BTreeMap<_, _> = offsets
-        .map(|(index, offset)| ((topic.to_owned(), index), offset))
-        .collect();
+    let mut starts = BTreeMap::new();
+    for (index, offset) in offsets {
+        starts.insert((topic.to_owned(), index), offset);
+    }
     match client.set_share_offsets(group, &starts).await {
         Err(error) if error.response_error() == Some(ResponseError::NonEmptyGroup) => {
             // Another member may have started with the same command.
