@@ -325,12 +325,12 @@ impl Archive {
                 .await?
                 .is_empty()
         {
-            unnamed = objects_of(&self.read_partitions(backup).await?)
-                .into_keys()
-                .map(str::to_owned)
-                .collect();
+            for object in objects_of(&self.read_partitions(backup).await?).into_keys() {
+                unnamed.insert(object.to_owned());
+            }
             if backup.has_released {
-                let lenders: BTreeSet<_> = unnamed.iter().map(|it| names::cluster_of(it)).collect();
+                let mut lenders = BTreeSet::new();
+                lenders.extend(unnamed.iter().map(|it| names::cluster_of(it)));
                 for lender in lenders {
                     let lender = Self::new(self.store.clone(), lender)?;
                     lender.check_not_lending().await?;
@@ -391,11 +391,9 @@ impl Archive {
             return Err(to.name_is_taken(name));
         }
         let partitions = self.read_partitions(&backup).await?;
-        let there = to.store.list(to.names.cluster()).await?;
-        let there: BTreeMap<_, _> = there
-            .iter()
-            .map(|one| (&*one.name, one.size_bytes))
-            .collect();
+        let listed = to.store.list(to.names.cluster()).await?;
+        let mut there = BTreeMap::new();
+        there.extend(listed.iter().map(|one| (&*one.name, one.size_bytes)));
         let objects = objects_of(&partitions);
         let (mut done, total) = (
             0,

@@ -134,9 +134,11 @@ pub async fn topics(
 ) -> Result<FoundTopics> {
     let stored = archive.store.folders(&archive.names.topics()).await?;
     let (image, _) = owner.newest_metadata().await?;
-    let unmarked: BTreeSet<Uuid> = image.tiering().unmarked().collect();
+    let mut unmarked: BTreeSet<Uuid> = BTreeSet::new();
+    unmarked.extend(image.tiering().unmarked());
     let ids = stored.iter().filter_map(|id| id.parse().ok());
-    let mut deleted: BTreeSet<Uuid> = ids.filter(|id| image.topic_by_id(*id).is_none()).collect();
+    let mut deleted: BTreeSet<Uuid> = BTreeSet::new();
+    deleted.extend(ids.filter(|id| image.topic_by_id(*id).is_none()));
     deleted.extend(&unmarked);
     noticed.retain(|id, _| deleted.contains(id));
     let (mut found, mut due) = (FoundTopics::default(), BTreeSet::new());
@@ -259,7 +261,8 @@ pub async fn tails(archive: &Archive, owner: &impl Owner) -> Result<()> {
 /// The last tail of a running node is its sign of life, so it stays even if tails expire before the next one is due.
 fn retain_old_tails(tails: &mut Vec<Listed>, now_ms: i64, periods: &Periods) {
     let run_of = |tail: &Listed| Some(tail.name.rsplit_once('/')?.0.to_owned());
-    let last_ms: BTreeMap<_, _> = tails.iter().map(|it| (run_of(it), it.written_ms)).collect();
+    let mut last_ms = BTreeMap::new();
+    last_ms.extend(tails.iter().map(|it| (run_of(it), it.written_ms)));
     tails.retain(|tail| {
         let age_ms = now_ms - tail.written_ms;
         let is_last = last_ms.get(&run_of(tail)) == Some(&tail.written_ms);
@@ -283,11 +286,13 @@ async fn sort_tails(
         .flatten()
         .flatten()
         .flat_map(|footer| &footer.entries);
-    let ids: BTreeSet<_> = entries.map(|entry| entry.id).collect();
+    let mut ids = BTreeSet::new();
+    ids.extend(entries.map(|entry| entry.id));
     let reads = ids
         .into_iter()
         .map(async |id| Ok((id, readable(archive.read_manifest(id).await)?)));
-    let manifests: BTreeMap<_, _> = all(reads.collect()).await?.into_iter().collect();
+    let mut manifests = BTreeMap::new();
+    manifests.extend(all(reads.collect()).await?);
     let (mut unneeded, mut pieces) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (tail, footer) in tails.iter().zip(&footers) {
         let name = Arc::from(&*tail.name);

@@ -222,10 +222,9 @@ pub async fn check_owner(archive: &Archive, own: &MetadataImage) -> Result<()> {
         return Ok(());
     };
     let folders = |image: &MetadataImage| -> BTreeSet<_> {
-        image
-            .brokers()
-            .filter_map(|broker| broker.directory_id)
-            .collect()
+        let mut ids = BTreeSet::new();
+        ids.extend(image.brokers().filter_map(|broker| broker.directory_id));
+        ids
     };
     let shares_topic = stored
         .topics()

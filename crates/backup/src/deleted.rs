@@ -51,7 +51,8 @@ pub async fn list(
         Err(error) if error.is_damage() => Ok(None),
         manifest => Ok(Some((id, manifest?))),
     });
-    let manifests: Manifests = all(reads.collect()).await?.into_iter().flatten().collect();
+    let mut manifests = Manifests::new();
+    manifests.extend(all(reads.collect()).await?.into_iter().flatten());
     let copies = archive.readable_copies(&manifests).await?;
     let tails = archive.store.list(&archive.names.tails()).await?;
     let described = topics.into_iter().map(|topic| {

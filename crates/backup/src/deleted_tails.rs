@@ -47,7 +47,8 @@ impl Archive {
     pub(crate) async fn replace_deleted_tails(&self, copies: &mut [PartitionCopy]) -> Result<()> {
         let prefix = self.names.tails();
         let listed = self.store.list(&prefix).await?;
-        let tails: BTreeSet<_> = listed.iter().map(|tail| &*tail.name).collect();
+        let mut tails = BTreeSet::new();
+        tails.extend(listed.iter().map(|tail| &*tail.name));
         for copy in copies {
             for piece in std::mem::take(&mut copy.pieces) {
                 if !piece.object.starts_with(&prefix) || tails.contains(&*piece.object) {

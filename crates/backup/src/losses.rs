@@ -175,12 +175,12 @@ impl Archive {
                 Ok(copies) => copies,
             };
             let with_records = copies.iter().filter(|copy| !copy.pieces.is_empty());
+            let mut ends = BTreeMap::new();
+            ends.extend(with_records.map(|copy| (copy.id, copy.offsets.end)));
             return Ok(BackupEnds {
                 name: Some(backup.name.clone()),
                 created_ms: Some(backup.created_ms),
-                ends: with_records
-                    .map(|copy| (copy.id, copy.offsets.end))
-                    .collect(),
+                ends,
             });
         }
         Ok(BackupEnds::default())
@@ -360,7 +360,8 @@ impl Evidence {
             .ends
             .keys()
             .filter(|_| self.backup.created_ms > Some(metadata_ms));
-        let later: BTreeSet<_> = listed.map(|(id, _)| id).chain(in_backup).collect();
+        let mut later: BTreeSet<&PartitionId> = BTreeSet::new();
+        later.extend(listed.map(|(id, _)| id).chain(in_backup));
         let unknown = later
             .into_iter()
             .filter(|id| !has_partition(image, **id) && !is_deleted(id));

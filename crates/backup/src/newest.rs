@@ -71,7 +71,9 @@ impl Archive {
         let reads = ids
             .into_iter()
             .map(async |id| Ok((id, self.read_manifest(id).await?)));
-        Ok(all(reads.collect()).await?.into_iter().collect())
+        let mut manifests = Manifests::new();
+        manifests.extend(all(reads.collect()).await?);
+        Ok(manifests)
     }
 
     /// The records in the segments of these manifests and in their tails, in the same order. A damaged tail counts as missing.

@@ -250,7 +250,8 @@ impl Recovery {
             return self.partitions.len().max(1);
         }
         let lost = self.losses.iter().map(|loss| loss.id);
-        let named: BTreeSet<_> = lost.chain(self.damaged.iter().map(|(id, _)| *id)).collect();
+        let mut named = BTreeSet::new();
+        named.extend(lost.chain(self.damaged.iter().map(|(id, _)| *id)));
         // Backups of 84e6af41 have only the number.
         let counted = self
             .backup
@@ -315,13 +316,15 @@ impl Recovery {
             nodes: request.nodes.max(1),
             planned: None,
         };
+        let mut ends = BTreeMap::new();
+        ends.extend(self.partitions.iter().map(planned_end));
         let source = Refounding {
             restore,
             leader_epoch: epochs.max().unwrap_or(0),
             next_producer_id: self.next_producer_id,
             is_read_only: request.is_read_only,
             keeps_records: request.keeps_records,
-            ends: self.partitions.iter().map(planned_end).collect(),
+            ends,
             is_plan_stored,
         };
         recovered_metadata::cluster(&self.image, &source)
@@ -392,11 +395,13 @@ fn loss_of(image: &MetadataImage, copy: &PartitionCopy, cause: Cause) -> Loss {
 /// The nodes that may have committed records which the store lacks. The stored metadata may be outdated, so any running node may
 /// have been elected since. The records of a partition without a leader may be on any of its replicas.
 fn possible_leaders(image: &MetadataImage) -> BTreeSet<i32> {
-    let mut nodes: BTreeSet<_> = image
-        .brokers()
-        .filter(|broker| matches!(broker.life, BrokerLife::Starting | BrokerLife::Active))
-        .map(|broker| broker.node_id)
-        .collect();
+    let mut nodes = BTreeSet::new();
+    nodes.extend(
+        image
+            .brokers()
+            .filter(|broker| matches!(broker.life, BrokerLife::Starting | BrokerLife::Active))
+            .map(|broker| broker.node_id),
+    );
     for partition in image.topics().flat_map(|topic| topic.partitions.iter()) {
         match partition.leader {
             Some(leader) => nodes.extend([leader]),

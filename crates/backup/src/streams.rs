@@ -42,10 +42,8 @@ pub async fn find(
     let internal: Vec<_> = names
         .filter(|name| TOPIC_ENDS.iter().any(|end| name.ends_with(end)))
         .collect();
-    let ids: BTreeSet<_> = internal
-        .iter()
-        .flat_map(|topic| possible_ids(topic))
-        .collect();
+    let mut ids = BTreeSet::new();
+    ids.extend(internal.iter().flat_map(|topic| possible_ids(topic)));
     let (offsets, mut groups) = (
         image.topic(OFFSETS_TOPIC).map(|topic| topic.id),
         BTreeSet::new(),

@@ -242,9 +242,8 @@ impl Archive {
         objects: &[Listed],
     ) -> Result<BTreeMap<PartitionId, Manifest>> {
         let lost = objects.iter().filter(|it| is_lost(it));
-        let ids: BTreeSet<_> = lost
-            .filter_map(|it| names::parse_partition(&it.name))
-            .collect();
+        let mut ids = BTreeSet::new();
+        ids.extend(lost.filter_map(|it| names::parse_partition(&it.name)));
         let mut manifests = BTreeMap::new();
         for id in ids {
             let manifest = match self.read_manifest(id).await {

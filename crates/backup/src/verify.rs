@@ -160,10 +160,12 @@ impl Sizes {
     /// # Errors
     /// When the store fails.
     pub async fn list(archive: &Archive, partitions: &[PartitionCopy]) -> Result<Self> {
-        let clusters: BTreeSet<_> = objects_of(partitions)
-            .into_keys()
-            .filter_map(|name| name.split('/').next())
-            .collect();
+        let mut clusters = BTreeSet::new();
+        clusters.extend(
+            objects_of(partitions)
+                .into_keys()
+                .filter_map(|name| name.split('/').next()),
+        );
         let mut sizes = BTreeMap::new();
         for cluster in clusters {
             let objects = archive.store.list(cluster).await?;
@@ -227,7 +229,8 @@ impl Archive {
         let stored = stored
             .iter()
             .filter_map(|one| names::parse_partition(&one.name));
-        let ids: BTreeSet<_> = stored.chain(partitions_of(image)).collect();
+        let mut ids = BTreeSet::new();
+        ids.extend(stored.chain(partitions_of(image)));
         let manifests = self.verify_manifests(ids, verified).await?;
         let mut newest = match self.with_tails(&manifests, tails).await {
             Err(error @ Error::Store(_)) => return Err(error),
@@ -302,10 +305,12 @@ impl Archive {
             Some(_) => object::open::<SegmentFooter>(&bytes).map(drop),
             None => object::open::<Tail>(&bytes).map(drop),
         };
-        let ranges: BTreeSet<_> = pieces
-            .iter()
-            .map(|piece| (piece.bytes.start, piece.bytes.end, piece.crc32c))
-            .collect();
+        let mut ranges = BTreeSet::new();
+        ranges.extend(
+            pieces
+                .iter()
+                .map(|piece| (piece.bytes.start, piece.bytes.end, piece.crc32c)),
+        );
         let checked = footer.and_then(|()| {
             ranges
                 .iter()
@@ -327,10 +332,8 @@ impl Archive {
             Depth::Quick => self.store.list(self.names.cluster()).await?,
             Depth::Checksums => Vec::new(),
         };
-        let sizes: BTreeMap<_, _> = listed
-            .iter()
-            .map(|one| (&*one.name, one.size_bytes))
-            .collect();
+        let mut sizes = BTreeMap::new();
+        sizes.extend(listed.iter().map(|one| (&*one.name, one.size_bytes)));
         let (mut done, total) = (
             0,
             objects.values().map(|pieces| pieces[0].object_bytes).sum(),

@@ -29,7 +29,8 @@ fn broken_in(manifest: &Manifest) -> Option<&'static str> {
     if manifest.released.len() > segments.len() {
         return Some("each release has a segment");
     }
-    let garbage: BTreeSet<_> = manifest.garbage_until(i64::MAX).collect();
+    let mut garbage = BTreeSet::new();
+    garbage.extend(manifest.garbage_until(i64::MAX));
     let is_garbage = |it: &RemoteSegment| !it.name.change.is_nil() && garbage.contains(&it.name);
     let own = manifest
         .released()
@@ -45,7 +46,8 @@ fn broken_between(stored: &Manifest, draft: &Manifest) -> Option<&'static str> {
     if draft.leader_epoch() < stored.leader_epoch() || draft.change() == stored.change() {
         return Some("a change has a new id, and no earlier leader epoch");
     }
-    let held: BTreeSet<_> = draft.held().iter().map(|it| it.name).collect();
+    let mut held = BTreeSet::new();
+    held.extend(draft.held().iter().map(|it| it.name));
     let mut dropped = stored.released_from(draft.released_end());
     dropped
         .any(|it| it.has_own_object() && !held.contains(&it.segment.name))

@@ -464,7 +464,8 @@ impl Manifest {
 
     /// The held segments that a lost manifest describes.
     pub fn held_in(&self, lost: &Self) -> Vec<RemoteSegment> {
-        let names: BTreeSet<_> = lost.segments.iter().map(|one| one.name).collect();
+        let mut names = BTreeSet::new();
+        names.extend(lost.segments.iter().map(|one| one.name));
         let described = self.held.iter().filter(|one| names.contains(&one.name));
         described.copied().collect()
     }
@@ -495,9 +496,8 @@ impl Manifest {
         now_ms: i64,
         age_ms: i64,
     ) {
-        let listed: BTreeSet<_> = (self.segments.iter().chain(&self.held))
-            .map(|one| one.name)
-            .collect();
+        let mut listed = BTreeSet::new();
+        listed.extend((self.segments.iter().chain(&self.held)).map(|one| one.name));
         for (name, size_bytes, uploaded_ms) in objects {
             if now_ms.saturating_sub(uploaded_ms) >= age_ms && !listed.contains(&name) {
                 self.garbage.entry(name).or_insert(Garbage {
@@ -525,7 +525,8 @@ impl Manifest {
     fn retire(&mut self, places: Range<usize>, now_ms: i64) {
         let count = self.released.len();
         let mut releases = (self.released).drain(places.start.min(count)..places.end.min(count));
-        let held: BTreeSet<_> = self.held.iter().map(|one| one.name).collect();
+        let mut held = BTreeSet::new();
+        held.extend(self.held.iter().map(|one| one.name));
         for one in self.segments.drain(places) {
             let is_borrowed = releases.next().is_some_and(|it| it.lender.is_some());
             if !is_borrowed && !held.contains(&one.name) {
