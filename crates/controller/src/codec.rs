@@ -77,10 +77,10 @@ impl From<&Membership> for WrittenMembership {
 
 impl WrittenMembership {
     pub(crate) fn read(self) -> Result<Membership, String> {
-        let members = self.members.into_iter();
-        let members: BTreeMap<_, _> = members
-            .map(|member| (member.id, BasicNode::new(member.address)))
-            .collect();
+        let mut members = BTreeMap::new();
+        for member in self.members {
+            members.insert(member.id, BasicNode::new(member.address));
+        }
         if self.voters.is_empty() && members.is_empty() {
             // The state before the first membership entry.
             return Ok(Membership::default());

@@ -77,7 +77,8 @@ pub fn found_quorum(
     let last = last.map_or(LogId::new_term_index(1, 0), |last| {
         LogId::new_term_index(last.leader_id.term + 1, last.index + QUORUM_INDEX_GAP)
     });
-    let mut members = BTreeMap::from([(voter, BasicNode::new(address))]);
+    let mut members = BTreeMap::new();
+    members.insert(voter, BasicNode::new(address));
     if let Some(old) = after {
         let membership = old.membership.membership();
         let voted: BTreeSet<_> = membership.voter_ids().collect();

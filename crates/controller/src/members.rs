@@ -35,9 +35,9 @@ impl Controller {
         let metrics = self.raft().metrics();
         let heartbeats = metrics.borrow_watched().heartbeat.clone();
         let answered = heartbeats.into_iter().flatten();
-        answered
-            .filter_map(|(id, at)| Some((id, at?.elapsed())))
-            .collect()
+        let mut elapsed = BTreeMap::new();
+        elapsed.extend(answered.filter_map(|(id, at)| Some((id, at?.elapsed()))));
+        elapsed
     }
 
     /// On the leader: the end of each member's log.
@@ -45,8 +45,10 @@ impl Controller {
         let metrics = self.raft().metrics();
         let replication = metrics.borrow_watched().replication.clone();
         let followers = replication.into_iter().flatten();
-        let ends = followers.filter_map(|(id, has)| Some((id, offset(has?.index + 1))));
-        ends.chain([(self.voter(), self.end_offset())]).collect()
+        let mut ends = BTreeMap::new();
+        ends.extend(followers.filter_map(|(id, has)| Some((id, offset(has?.index + 1)))));
+        ends.insert(self.voter(), self.end_offset());
+        ends
     }
 
     /// On the leader: the members that have nearly all entries, including the leader.
@@ -90,12 +92,11 @@ impl Controller {
             metrics.borrow_watched().membership_config.clone()
         };
         let nodes = observed.membership().nodes();
-        let moved: BTreeMap<_, _> = nodes
-            .filter_map(|(id, node)| {
-                let address = current(*id).filter(|address| *address != node.addr)?;
-                Some((*id, BasicNode::new(address)))
-            })
-            .collect();
+        let mut moved = BTreeMap::new();
+        moved.extend(nodes.filter_map(|(id, node)| {
+            let address = current(*id).filter(|address| *address != node.addr)?;
+            Some((*id, BasicNode::new(address)))
+        }));
         if moved.is_empty() {
             return Ok(Vec::new());
         }

@@ -67,10 +67,10 @@ impl StoredMetadata {
 
     /// Stands in for metadata that cannot be read. It contains only these members with their peer addresses, all as voters.
     pub fn of_members(voter: VoterId, members: Vec<(VoterId, String)>) -> Self {
-        let nodes = members
-            .into_iter()
-            .map(|(id, address)| (id, BasicNode::new(address)));
-        let nodes: BTreeMap<_, _> = nodes.collect();
+        let mut nodes = BTreeMap::new();
+        for (id, address) in members {
+            nodes.insert(id, BasicNode::new(address));
+        }
         // This fails only without members.
         let membership =
             Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap_or_default();

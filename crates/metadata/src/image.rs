@@ -628,7 +628,8 @@ impl MetadataImage {
         self.tiering.topic_deleted(id);
         self.topics.remove_mut(&topic.name);
         let replicas = topic.partitions.iter().flat_map(|one| &one.replicas);
-        let nodes = replicas.copied().collect();
+        let mut nodes = BTreeSet::new();
+        nodes.extend(replicas.copied());
         self.deleted_topics
             .insert_mut(id, DeletedTopic { topic, nodes });
         Ok(())

@@ -103,7 +103,8 @@ impl ReplicaFlags {
     /// The records that replace the flags stored in `image` with these.
     pub fn records(&self, image: &MetadataImage) -> Vec<MetadataRecord> {
         let stored = &image.replica_flags.0;
-        let mut changed: BTreeSet<_> = stored.keys().chain(self.0.keys()).collect();
+        let mut changed: BTreeSet<&(Flag, i32)> = BTreeSet::new();
+        changed.extend(stored.keys().chain(self.0.keys()));
         changed.retain(|key| stored.get(key) != self.0.get(key));
         let record = |key @ (flag, node): &(Flag, i32)| {
             // Cannot fail: the keys are ids, and the values are numbers.

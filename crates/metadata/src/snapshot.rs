@@ -267,7 +267,8 @@ pub fn changes(image: &MetadataImage) -> impl Iterator<Item = Vec<MetadataRecord
     let deleted = image.deleted_topics().flat_map(move |topic| {
         let topic_id = topic.id;
         let replicas = topic.partitions.iter().flat_map(|one| &one.replicas);
-        let nodes: BTreeSet<i32> = replicas.copied().collect();
+        let mut nodes: BTreeSet<i32> = BTreeSet::new();
+        nodes.extend(replicas.copied());
         let gone = nodes
             .into_iter()
             .filter(move |node| !image.has_folders(topic_id, *node));

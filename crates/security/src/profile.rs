@@ -131,7 +131,9 @@ impl From<Login> for Identity {
 impl Profile {
     /// A profile with only groups.
     pub fn of_groups(groups: impl IntoIterator<Item = GroupName>) -> Self {
-        Self::new(None, groups.into_iter().collect())
+        let mut names = BTreeSet::new();
+        names.extend(groups);
+        Self::new(None, names)
     }
 
     fn new(person: Option<UserName>, groups: BTreeSet<GroupName>) -> Self {
@@ -229,7 +231,11 @@ fn read_groups(
         Some("" | EVERYONE) => None,
         Some(name) => Some(GroupName::new(name)),
     };
-    listed.iter().filter_map(group).collect()
+    let mut groups = BTreeSet::new();
+    for name in listed.iter().filter_map(group) {
+        groups.insert(name?);
+    }
+    Ok(groups)
 }
 
 /// Whether the token refers to another place for its groups (OpenID Connect Core, 5.6.2). Entra's marks name `groups` also if it is

@@ -105,14 +105,13 @@ fn of_silent_nodes<'a>(
     let silent = all().filter(|(node, it)| {
         readings.contact(*node) == Contact::Silent && newest_ms - it.at_ms <= STAND_IN_MS
     });
-    silent
-        .flat_map(|(_, it)| {
-            it.figures
-                .lags
-                .iter()
-                .map(|lag| (&*lag.id, (it.at_ms, lag)))
-        })
-        .collect()
+    let mut lags = BTreeMap::new();
+    for (_, reading) in silent {
+        for lag in &reading.figures.lags {
+            lags.insert(&*lag.id, (reading.at_ms, lag));
+        }
+    }
+    lags
 }
 
 fn by_topic<'a>(

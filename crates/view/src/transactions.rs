@@ -130,7 +130,8 @@ impl Transactions {
             }
         }
         open.sort_by_key(|it| Reverse(it.age_ms()));
-        let reported: BTreeSet<_> = answers().flat_map(|it| &it.complete_shards).collect();
+        let mut reported: BTreeSet<&i32> = BTreeSet::new();
+        reported.extend(answers().flat_map(|it| &it.complete_shards));
         let has_all_coordinators = reported.len() >= shards;
         let are_whole = reports
             .iter()
@@ -162,7 +163,8 @@ impl Transactions {
     /// Marks the transactions as hanging that were suspects in an `earlier` round of reports, too. A coordinator forgets a
     /// transaction only after its markers are written, so these will never get one.
     pub fn confirm(&mut self, earlier: &Self) {
-        let suspects: BTreeSet<_> = earlier.suspects().collect();
+        let mut suspects = BTreeSet::new();
+        suspects.extend(earlier.suspects());
         for one in self.open.iter_mut().filter(|it| it.coordinated.is_none()) {
             let is_suspect = |it: &OpenPart| {
                 suspects.contains(&(it.producer_id, &it.partition, it.first_offset))

@@ -254,7 +254,8 @@ fn version(
         VersionPart::Referrers => {
             let referrers = state.referrers(&name, Deleted::Hidden);
             let seen = referrers.filter(|((subject, _), _)| access.sees(subject));
-            let ids: BTreeSet<_> = seen.map(|(_, version)| version.id).collect();
+            let mut ids = BTreeSet::new();
+            ids.extend(seen.map(|(_, version)| version.id));
             to_json(&request.query.page(ids.into_iter())?)
         }
     })

@@ -31,7 +31,8 @@ pub(crate) fn subject(access: &Access<'_>, subject: &Name, is_hard: bool) -> Res
         _ => {}
     }
     let versions = state.versions(subject, counted(is_hard));
-    let names: BTreeSet<_> = versions.map(|(name, _)| name.clone()).collect();
+    let mut names = BTreeSet::new();
+    names.extend(versions.map(|(name, _)| name.clone()));
     check_unreferenced(access, &names, is_hard)?;
     Ok(Plan {
         changes: match is_hard {
@@ -63,7 +64,8 @@ pub(crate) fn version(
     if version.is_deleted != is_hard {
         return Err(wrong_order(&name, is_hard));
     }
-    let names = BTreeSet::from([name.clone()]);
+    let mut names = BTreeSet::new();
+    names.insert(name.clone());
     check_unreferenced(access, &names, is_hard)?;
     let hidden = Version {
         is_deleted: true,
@@ -137,10 +139,12 @@ fn check_unreferenced(
 
 /// Returns the records that remove versions of a subject. The settings of the subject go with its last version.
 fn removal(state: &State, subject: &Name, names: &BTreeSet<VersionName>) -> Vec<Change> {
-    let ids: BTreeSet<_> = names
-        .iter()
-        .filter_map(|name| Some(id_in(subject, state.version(name)?.id)))
-        .collect();
+    let mut ids = BTreeSet::new();
+    ids.extend(
+        names
+            .iter()
+            .filter_map(|name| Some(id_in(subject, state.version(name)?.id))),
+    );
     let unused = ids
         .iter()
         .filter(|id| state.users(id).all(|user| names.contains(user)));

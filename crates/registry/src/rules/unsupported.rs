@@ -50,7 +50,9 @@ pub(super) fn in_changes(changes: &[Change]) -> Vec<String> {
 }
 
 fn limited(warnings: impl Iterator<Item = String>) -> Vec<String> {
-    let mut list = Vec::from_iter(warnings.collect::<BTreeSet<_>>());
+    let mut distinct = BTreeSet::new();
+    distinct.extend(warnings);
+    let mut list = Vec::from_iter(distinct);
     if list.len() > MAX_WARNINGS {
         let rest = list.split_off(MAX_WARNINGS).len();
         list.push(format!("{rest} further warnings are not shown"));

@@ -101,7 +101,9 @@ impl Evidence<'_> {
             };
             Some((node, condition))
         });
-        conditions.collect()
+        let mut by_node = BTreeMap::new();
+        by_node.extend(conditions);
+        by_node
     }
 
     fn state(&self, node: i32, is_demoted: bool) -> Option<State> {

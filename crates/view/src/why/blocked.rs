@@ -90,10 +90,8 @@ pub(super) fn no_leader(facts: &Facts) -> Option<Cause> {
         .filter(|it| it.leaderless.is_some())
         .collect();
     let first = found.first()?;
-    let nodes: BTreeSet<_> = found
-        .iter()
-        .flat_map(|it| it.leaderless.iter().flatten())
-        .collect();
+    let mut nodes: BTreeSet<&i32> = BTreeSet::new();
+    nodes.extend(found.iter().flat_map(|it| it.leaderless.iter().flatten()));
     let title = format!(
         "{} {} no leader",
         partition_names(&found),

@@ -53,11 +53,13 @@ pub(super) fn find(facts: &Facts, readers: &[&Reader<'_>]) -> Vec<Cause> {
         .find_map(|(at, it)| Some((at, one_key(facts, it)?)));
     let (explained, hot) = hot.map(|(at, cause)| (growing.remove(at), cause)).unzip();
     // The members that could take over records: those with traffic in the topics that lag.
-    let topics: BTreeSet<_> = growing
-        .iter()
-        .flat_map(|it| &it.lagging)
-        .map(|it| it.topic_id)
-        .collect();
+    let mut topics = BTreeSet::new();
+    topics.extend(
+        growing
+            .iter()
+            .flat_map(|it| &it.lagging)
+            .map(|it| it.topic_id),
+    );
     let is_peer = |it: &&Reader<'_>| {
         let is_explained = explained.is_some_and(|hot| std::ptr::eq(hot, *it));
         !is_explained

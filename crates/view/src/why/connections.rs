@@ -98,7 +98,8 @@ impl<'a> Clients<'a> {
             fetched: HashMap::new(),
         };
         let member = reader.partitions.first().and_then(|it| it.owner);
-        let names: BTreeSet<_> = reader.members.iter().map(|it| &it.client).collect();
+        let mut names = BTreeSet::new();
+        names.extend(reader.members.iter().map(|it| &it.client));
         for client in names.into_iter().filter_map(|name| self.0.get(name)) {
             let unnoted_ms = [None, member]
                 .into_iter()

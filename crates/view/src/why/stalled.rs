@@ -195,7 +195,8 @@ pub(super) fn not_begun(readers: &[&Reader<'_>]) -> Option<Cause> {
 }
 
 fn without_member(reader: &Reader<'_>) -> Cause {
-    let topics: BTreeSet<_> = reader.lagging.iter().map(|it| &it.topic).collect();
+    let mut topics = BTreeSet::new();
+    topics.extend(reader.lagging.iter().map(|it| &it.topic));
     let title = format!(
         "No member reads {} of {}",
         count(reader.lagging.len(), "partition"),

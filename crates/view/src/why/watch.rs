@@ -77,11 +77,8 @@ impl Watch {
     }
 
     fn note_members(&mut self, facts: &Facts, is_new: bool) {
-        let now: BTreeMap<_, _> = facts
-            .members
-            .iter()
-            .map(|it| (it.id.clone(), it.name()))
-            .collect();
+        let mut now = BTreeMap::new();
+        now.extend(facts.members.iter().map(|it| (it.id.clone(), it.name())));
         let left = self.members.iter().filter(|(id, _)| !now.contains_key(*id));
         let joined = now
             .iter()

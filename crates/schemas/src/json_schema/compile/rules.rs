@@ -93,8 +93,9 @@ impl Keywords<'_, '_> {
 
     fn constants(&mut self) -> Read<Option<Constants>> {
         let by_text = |values: &[Json]| -> BTreeMap<String, Json> {
-            let entries = values.iter().map(|json| (canonical(json), json.clone()));
-            entries.collect()
+            let mut entries = BTreeMap::new();
+            entries.extend(values.iter().map(|json| (canonical(json), json.clone())));
+            entries
         };
         let listed = self.list("enum")?.map(by_text);
         let single = self.get("const").map(slice::from_ref).map(by_text);
