@@ -1,6 +1,7 @@
 //! The requests for the stored state of share-partitions (keys 83 to 87), which brokers send to the
 //! share coordinator (KIP-932).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dlog_broker_context::Context;
@@ -138,10 +139,12 @@ pub async fn read(
 }
 
 fn batch(batch: &dlog_share::StateBatch) -> found::StateBatch {
-    let tag = batch.delivered.tag().into_iter();
-    let tag = tag.map(|(tag, bytes)| (tag.cast_signed(), bytes.to_vec().into()));
+    let mut tagged_fields = BTreeMap::new();
+    if let Some((tag, bytes)) = batch.delivered.tag() {
+        tagged_fields.insert(tag.cast_signed(), bytes.to_vec().into());
+    }
     found::StateBatch::default()
-        .with_unknown_tagged_fields(tag.collect())
+        .with_unknown_tagged_fields(tagged_fields)
         .with_first_offset(batch.first)
         .with_last_offset(batch.last)
         .with_delivery_state(batch.delivered.state.id())

@@ -70,8 +70,8 @@ fn is_settled(image: &MetadataImage) -> bool {
 
 /// Whether replicas are changing their nodes, or a node has less than half of its share.
 fn seems_unfinished(image: &MetadataImage) -> bool {
-    let brokers = image.brokers().map(|broker| (broker.node_id, 0));
-    let mut replicas: BTreeMap<i32, usize> = brokers.collect();
+    let mut replicas: BTreeMap<i32, usize> = BTreeMap::new();
+    replicas.extend(image.brokers().map(|broker| (broker.node_id, 0)));
     for partition in image.topics().flat_map(|topic| topic.partitions.iter()) {
         if !partition.adding.is_empty() && !partition.removing.is_empty() {
             return true;

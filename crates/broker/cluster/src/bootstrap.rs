@@ -93,11 +93,11 @@ pub struct RollCall {
 impl RollCall {
     /// Takes the result of [`ask_all`].
     pub fn is_complete(&mut self, answers: &Answers, missing: &[String], now: Instant) -> bool {
-        let addresses: BTreeSet<_> = answers.iter().map(|(address, _)| address).collect();
-        let nodes: BTreeSet<_> = answers
-            .iter()
-            .map(|(_, hello)| hello.directory_id)
-            .collect();
+        let (mut addresses, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+        for (address, hello) in answers {
+            addresses.insert(address);
+            nodes.insert(hello.directory_id);
+        }
         if !missing.is_empty() || nodes.len() >= addresses.len() {
             self.repeated_since = None;
             return missing.is_empty();

@@ -77,7 +77,8 @@ impl Cluster {
     /// Asks all other nodes for the controller. They may know it when this node was away for long, or cannot be reached. Gives
     /// up when this node leads, or has another leader than `known`.
     async fn find_controller(&self, known: Option<VoterId>) -> Option<(i32, String)> {
-        let mut addresses: BTreeSet<_> = self.seeds.iter().cloned().collect();
+        let mut addresses = BTreeSet::new();
+        addresses.extend(self.seeds.iter().cloned());
         addresses.extend(self.other_addresses().into_iter().map(|(_, at)| at));
         let mut answers = FuturesUnordered::new();
         for address in &addresses {

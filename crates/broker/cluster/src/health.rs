@@ -79,12 +79,13 @@ impl Cluster {
 
     /// Notes the announcement of a leader, which may be this node.
     pub fn note_lagging(&self, lagging: Lagging) {
-        let partitions = lagging.partitions.into_iter();
+        let mut partitions = BTreeMap::new();
+        for partition in lagging.partitions {
+            partitions.insert((partition.topic, partition.partition), partition);
+        }
         let announcement = Announcement {
             received: Instant::now(),
-            partitions: partitions
-                .map(|it| ((it.topic, it.partition), it))
-                .collect(),
+            partitions,
         };
         self.lagging.send_modify(|all| {
             all.insert(lagging.leader, announcement);

@@ -99,13 +99,15 @@ pub(crate) fn give_up(
     let mut changes = Changes::default();
     let (image, flags) = (planner.image, ReplicaFlags::of(planner.image));
     // A partition may be listed twice, and two changes from the same state would be refused.
-    for key in BTreeSet::from_iter(partitions) {
-        change_one(planner, &mut changes, *key, |topic, now| {
+    let mut keys = BTreeSet::new();
+    keys.extend(partitions.iter().copied());
+    for key in keys {
+        change_one(planner, &mut changes, key, |topic, now| {
             let min_insync = planner.min_insync(topic, now);
             let next = elections::without_broker(image, now, node, min_insync);
             let is_follower = now.leader.is_some_and(|it| it != node) && now.isr.contains(&node);
             let becomes_unverified =
-                replica_flags::are_in_force(image) && !flags.has(Flag::Unverified, node, *key);
+                replica_flags::are_in_force(image) && !flags.has(Flag::Unverified, node, key);
             if is_follower && (next != *now || becomes_unverified) {
                 // Otherwise the leader would readmit or verify the replica because of its last report.
                 return Some(next.with_epoch_above(now.leader_epoch));

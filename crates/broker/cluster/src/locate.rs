@@ -167,13 +167,8 @@ impl Cluster {
         }
         let joined = wanted.iter().filter_map(|(id, _)| self.joined_at(*id));
         let recorded = wanted.iter().map(|(_, recorded)| recorded.clone());
-        let places: BTreeSet<_> = self
-            .seeds
-            .iter()
-            .cloned()
-            .chain(recorded)
-            .chain(joined)
-            .collect();
+        let mut places = BTreeSet::new();
+        places.extend(self.seeds.iter().cloned().chain(recorded).chain(joined));
         let places: Vec<_> = places.into_iter().filter(|at| !at.is_empty()).collect();
         let (answers, _) = ask_all(&self.links, &places).await;
         let mut absent = Absent::default();

@@ -371,8 +371,8 @@ impl Planner<'_> {
         for at in 0..target.len() {
             if !is_registered(&target[at]) {
                 let is_free = |node| !target.contains(&node);
-                let racks = target.iter().filter_map(|node| self.rack(*node));
-                let racks: BTreeSet<_> = racks.collect();
+                let mut racks = BTreeSet::new();
+                racks.extend(target.iter().filter_map(|node| self.rack(*node)));
                 let is_apart = |node| self.rack(node).is_none_or(|rack| !racks.contains(rack));
                 let next = load.least(|node| is_free(node) && is_apart(node));
                 target[at] = next.or_else(|| load.least(is_free)).unwrap_or(target[at]);
@@ -499,11 +499,8 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn new(planner: &Planner<'_>, limit: FillLimit) -> Self {
-        let mut load: BTreeMap<_, _> = planner
-            .placeable()
-            .into_iter()
-            .map(|node| (node, 0))
-            .collect();
+        let mut load = BTreeMap::new();
+        load.extend(planner.placeable().into_iter().map(|node| (node, 0)));
         let topics = planner.image.topics();
         let replicas =
             topics.flat_map(|topic| topic.partitions.iter().flat_map(|now| &now.replicas));

@@ -334,11 +334,13 @@ impl Planner<'_> {
                 message,
             ))
         };
+        let mut distinct = BTreeSet::<i32>::new();
+        distinct.extend(replicas);
         match replicas {
             [] => {
                 refuse("The manual partition assignment includes an empty replica list.".to_owned())
             }
-            _ if replicas.iter().collect::<BTreeSet<_>>().len() < replicas.len() => refuse(
+            _ if distinct.len() < replicas.len() => refuse(
                 "The manual partition assignment includes a broker more than once.".to_owned(),
             ),
             _ => match replicas.iter().find(|id| self.image.broker(**id).is_none()) {
@@ -566,9 +568,11 @@ impl Planner<'_> {
             let def = defs.find(|def| def.synonym == Some(name))?;
             Some((def.name.to_owned(), value.clone()?))
         });
+        let mut group_settings = BTreeMap::new();
+        group_settings.extend(of_groups);
         let any_group = GroupSettings::new(self.image, "", self.node_id, &self.settings.given);
         any_group
-            .check(&of_groups.collect())
+            .check(&group_settings)
             .map_err(|error| TopicError::new(ResponseError::InvalidRequest, error.to_string()))
     }
 }

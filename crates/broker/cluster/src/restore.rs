@@ -142,7 +142,8 @@ fn finish(
     node: i32,
     partitions: &[(PartitionId, i32)],
 ) -> Vec<MetadataRecord> {
-    let epochs: BTreeMap<_, _> = partitions.iter().copied().collect();
+    let mut epochs = BTreeMap::new();
+    epochs.extend(partitions.iter().copied());
     let (mut changes, mut ended) = (Changes::default(), Vec::new());
     for (topic, restore) in planner.image.restores() {
         let mut is_whole = true;
@@ -221,9 +222,9 @@ impl Restorers {
                 .copied()
                 .unwrap_or_else(Instant::now)
         };
-        self.fenced_since = fenced
-            .map(|broker| (broker.node_id, since(broker.node_id)))
-            .collect();
+        let mut fenced_since = BTreeMap::new();
+        fenced_since.extend(fenced.map(|broker| (broker.node_id, since(broker.node_id))));
+        self.fenced_since = fenced_since;
         let lost = self
             .fenced_since
             .iter()

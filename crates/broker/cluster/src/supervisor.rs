@@ -101,7 +101,9 @@ async fn run_tasks(cluster: &Cluster) {
             let is_placeable = image.is_active(broker.node_id) && !broker.is_leaving;
             (broker.node_id, (broker.epoch, is_placeable))
         });
-        let brokers = Some(brokers.collect());
+        let mut by_node = BTreeMap::new();
+        by_node.extend(brokers);
+        let brokers = Some(by_node);
         if memory.grown_for != brokers {
             // The earlier brokers may be back before the growth is done, and topics may have been created without them.
             memory.grown_for = None;

@@ -37,7 +37,9 @@ fn open_elections(image: &MetadataImage) -> BTreeMap<PartitionEpoch, &PartitionS
         let is_open = now.leader.is_none() && now.isr.iter().any(|node| image.is_active(*node));
         is_open.then_some((PartitionEpoch(key.0, key.1, now.leader_epoch), now))
     });
-    open.collect()
+    let mut by_epoch = BTreeMap::new();
+    by_epoch.extend(open);
+    by_epoch
 }
 
 /// The time for which an election waits for missing votes. `wait` is `dlog.election.wait.ms`.
@@ -110,7 +112,9 @@ impl<K: Ord> Since<K> {
             let since = self.0.get(&key).copied().unwrap_or(now);
             (key, since)
         };
-        self.0 = keys.map(with_time).collect();
+        let mut times = BTreeMap::new();
+        times.extend(keys.map(with_time));
+        self.0 = times;
     }
 
     fn has_lasted(&self, key: &K, time: Duration) -> bool {

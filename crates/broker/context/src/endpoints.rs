@@ -25,9 +25,10 @@ pub fn leader_endpoints(
     image: &MetadataImage,
     leaders: impl Iterator<Item = CurrentLeader>,
 ) -> Vec<(BrokerImage, Endpoint)> {
-    let leaders: BTreeSet<i32> = leaders.map(|leader| leader.node_id).collect();
+    let mut leader_ids = BTreeSet::new();
+    leader_ids.extend(leaders.map(|leader| leader.node_id));
     reachable_brokers(ctx, image)
-        .filter(|(broker, _)| leaders.contains(&broker.node_id))
+        .filter(|(broker, _)| leader_ids.contains(&broker.node_id))
         .map(|(broker, endpoint)| (broker.clone(), endpoint.clone()))
         .collect()
 }

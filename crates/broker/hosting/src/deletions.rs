@@ -57,7 +57,7 @@ impl Deletions {
         let hurried = due
             .into_iter()
             .map(|((at, n), left)| ((at.min(now), n), left));
-        waiting.due = hurried.collect();
+        waiting.due.extend(hurried);
     }
 
     pub(crate) fn take_due(&self) -> Option<Leftover> {

@@ -20,7 +20,8 @@ pub(super) async fn copied(state: &CoordinatorState, mirror: &str) -> CopiedOffs
     let topics = image
         .topics_of_mirror(mirror)
         .filter(|(_, it)| it.state.is_fetching());
-    let ids: BTreeMap<_, _> = topics.map(|(topic, _)| (&*topic.name, topic.id)).collect();
+    let mut ids = BTreeMap::new();
+    ids.extend(topics.map(|(topic, _)| (&*topic.name, topic.id)));
     let mut all = CopiedOffsets::new();
     let mut add = |group: &Arc<str>, topic: &str, index| {
         if let Some(id) = ids.get(topic) {

@@ -172,10 +172,10 @@ impl Handle {
         let now_ms = self.state().now_ms();
         let is_watched = |it: &Mirrored| matches!(it.state, MirrorState::Done { at_ms } if now_ms - at_ms < WATCH_MS);
         let topics = image.topics_of_mirror(&self.name);
-        topics
-            .filter(|(_, it)| is_watched(it))
-            .map(|(topic, it)| (topic.name.to_string(), it))
-            .collect()
+        let watched = topics.filter(|(_, it)| is_watched(it));
+        let mut by_name = BTreeMap::new();
+        by_name.extend(watched.map(|(topic, it)| (topic.name.to_string(), it)));
+        by_name
     }
 
     /// Looks for records that producers have written to the source after the cut-over.

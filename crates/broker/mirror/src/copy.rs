@@ -190,12 +190,8 @@ impl Copier {
             return;
         }
         let image = self.handle.state().image();
-        let ids: BTreeSet<_> = self
-            .idle
-            .keys()
-            .chain(&self.busy)
-            .map(|(id, _)| *id)
-            .collect();
+        let mut ids = BTreeSet::new();
+        ids.extend(self.idle.keys().chain(&self.busy).map(|(id, _)| *id));
         let names: Vec<_> = ids
             .into_iter()
             .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))

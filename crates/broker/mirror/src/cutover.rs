@@ -372,12 +372,13 @@ pub(super) async fn close(handle: &Handle) {
             }
         }
     }
-    let ends = known.iter().flat_map(|(topic, it)| {
+    let partition_ends = known.iter().flat_map(|(topic, it)| {
         (0..)
             .zip(&it.ends)
             .map(|(index, end)| ((topic.id, index), *end))
     });
-    let ends: Ends = ends.collect();
+    let mut ends = Ends::new();
+    ends.extend(partition_ends);
     if !known.is_empty()
         && let Ok(reached) = ask_leaders(handle, &known, &ends, MirrorRequest::Close).await
     {

@@ -54,7 +54,11 @@ pub(super) async fn settings(
                 Some((it.name.to_string(), (value, set_on(it.config_source))))
             });
             let settings = match ResponseError::try_from_code(result.error_code) {
-                None => Ok(settings.collect()),
+                None => {
+                    let mut by_name = BTreeMap::new();
+                    by_name.extend(settings);
+                    Ok(by_name)
+                }
                 Some(
                     ResponseError::TopicAuthorizationFailed
                     | ResponseError::GroupAuthorizationFailed,

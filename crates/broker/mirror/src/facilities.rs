@@ -70,7 +70,9 @@ pub(super) async fn feature_levels(client: &Client) -> Option<BTreeMap<String, i
         .finalized_features
         .iter()
         .map(|it| (it.name.to_string(), it.max_version_level));
-    (answer.error_code == 0).then(|| levels.collect())
+    let mut by_name = BTreeMap::new();
+    by_name.extend(levels);
+    (answer.error_code == 0).then_some(by_name)
 }
 
 fn name_features(levels: &BTreeMap<String, i16>, found: &mut Omissions) {
@@ -112,7 +114,9 @@ async fn log_levels(client: &Client, broker: i32) -> Option<BTreeMap<String, Str
         .configs
         .iter()
         .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
-    Some(levels.collect())
+    let mut by_name = BTreeMap::new();
+    by_name.extend(levels);
+    Some(by_name)
 }
 
 /// Names the root unless it has the usual level, and the loggers that differ from it.

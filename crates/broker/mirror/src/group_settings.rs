@@ -30,7 +30,8 @@ async fn read(
         newer.map(|it| it.group.clone()).collect()
     };
     let configured = describe::configured(source, Kind::Group).await?;
-    let mut names = BTreeSet::from_iter(configured.unwrap_or_else(listed));
+    let mut names = BTreeSet::new();
+    names.extend(configured.unwrap_or_else(listed));
     names.extend(mirror.seen.group_settings.keys().cloned());
     let (names, unmatched): (Vec<_>, Vec<_>) =
         names.into_iter().partition(|it| listing.patterns.has(it));
@@ -44,7 +45,9 @@ async fn read(
                 let own = settings
                     .into_iter()
                     .filter(|(_, (_, set_on))| *set_on == SetOn::Resource);
-                all.insert(group, own.map(|(name, (value, _))| (name, value)).collect());
+                let mut values = BTreeMap::new();
+                values.extend(own.map(|(name, (value, _))| (name, value)));
+                all.insert(group, values);
             }
             Err(reason) => unread.add(
                 GROUP,

@@ -76,9 +76,8 @@ pub(super) async fn copy(
             Pass::Check(ids) => it.state.is_fetching() && ids.contains(&topic.id),
             Pass::Final(attempt) => it.state == MirrorState::Draining { attempt },
         });
-    let scope: Scope<'_> = topics
-        .map(|(topic, it)| (&*topic.name, (&**topic, it)))
-        .collect();
+    let mut scope = Scope::new();
+    scope.extend(topics.map(|(topic, it)| (&*topic.name, (&**topic, it))));
     if scope.is_empty() {
         return Ok(Results::new());
     }
@@ -111,7 +110,9 @@ fn bounds(scope: &Scope<'_>, reports: &Reports) -> BTreeMap<PartitionKey, (i64, 
         let all = reports.of(topic).flatten();
         all.filter(|it| it.problem.is_none() && !mirrored.stopped.contains_key(&it.key.1))
     });
-    sound.map(|it| (it.key, (it.start, it.committed))).collect()
+    let mut bounds = BTreeMap::new();
+    bounds.extend(sound.map(|it| (it.key, (it.start, it.committed))));
+    bounds
 }
 
 /// Returns the listed groups, and those with earlier copies. A list lacks the groups of a dead broker and those without a right,
@@ -174,11 +175,9 @@ impl Copying<'_> {
             }
         }
         // The source may have created a topic again since the leaders have reported.
-        let ids: BTreeSet<_> = all
-            .iter()
-            .flat_map(|it| &it.offsets)
-            .map(|((id, _), ..)| *id)
-            .collect();
+        let offsets = all.iter().flat_map(|it| &it.offsets);
+        let mut ids = BTreeSet::new();
+        ids.extend(offsets.map(|((id, _), ..)| *id));
         let count = ids.len();
         let same = same_topics(&*self.source.client.any().await?, &self.scope, ids).await?;
         if same.len() < count && matches!(self.pass, Pass::Final(_)) {
@@ -216,7 +215,8 @@ impl Copying<'_> {
         deleted.retain(|key| self.bounds.contains_key(key) && !found.contains_key(key));
         if !deleted.is_empty() {
             // The source also drops the offsets of a deleted or hidden topic. Its copy stays, and so do its offsets.
-            let ids = deleted.iter().map(|(id, _)| *id).collect();
+            let mut ids = BTreeSet::new();
+            ids.extend(deleted.iter().map(|(id, _)| *id));
             let same = same_topics(&*reader.coordinator().await?, &self.scope, ids).await?;
             deleted.retain(|(id, _)| same.contains(id));
         }

@@ -3,6 +3,7 @@
 //! A lane *doubts* its source at its start, after each error, and after each change of the leader there. It then waits for
 //! newer metadata, which have the id of the topic, and fetches its last offset again to compare the records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -441,10 +442,11 @@ impl Lane {
     ) -> Result<bool, Setback> {
         let (end, open) = (self.log.log_end_offset(), self.log.open_transactions());
         let producers = || open.iter().map(|(id, ..)| *id);
-        let gap = self
-            .gap
-            .take()
-            .unwrap_or_else(|| Gap::new(end, next, producers().collect()));
+        let gap = self.gap.take().unwrap_or_else(|| {
+            let mut producer_ids = BTreeSet::new();
+            producer_ids.extend(producers());
+            Gap::new(end, next, producer_ids)
+        });
         let leaves_open = !producers().all(|id| gap.aborts(id));
         if gap.search_offset().is_some() || leaves_open && self.log.high_watermark() < end {
             (self.gap, self.paused_until) = (Some(gap), Instant::now() + GAP_PAUSE);

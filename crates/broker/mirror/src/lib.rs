@@ -265,8 +265,10 @@ impl Handle {
                 all.findings = all.findings.or(report.findings);
             }
         }
+        let mut partitions = BTreeMap::new();
+        partitions.extend(all.partitions.into_iter().map(|it| (it.key, it)));
         leader::Reports {
-            partitions: all.partitions.into_iter().map(|it| (it.key, it)).collect(),
+            partitions,
             findings: all.findings,
         }
     }

@@ -162,11 +162,10 @@ impl Round {
     }
 
     fn outcomes(&self, answer: &FetchResponse) -> Vec<Outcome> {
-        let names: BTreeMap<_, _> = self
-            .lanes
-            .iter()
-            .map(|(it, _)| (it.source_id, &*it.partition.topic))
-            .collect();
+        let mut names = BTreeMap::new();
+        for (lane, _) in &self.lanes {
+            names.insert(lane.source_id, &*lane.partition.topic);
+        }
         let mut found = BTreeMap::new();
         for topic in &answer.responses {
             let name = match topic.topic_id.is_nil() {

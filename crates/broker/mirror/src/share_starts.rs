@@ -67,7 +67,8 @@ pub(super) async fn store(
 fn merged(topic: Uuid, before: &ShareStarts, read: &[GroupOffsets]) -> (ShareStarts, bool) {
     let (mut after, mut has_only_risen) = (before.clone(), true);
     for it in read {
-        let mut starts = BTreeMap::from_iter(after.remove(&it.group).unwrap_or_default());
+        let mut starts = BTreeMap::new();
+        starts.extend(after.remove(&it.group).unwrap_or_default());
         for ((_, index), start, _) in it.offsets.iter().filter(|((id, _), ..)| *id == topic) {
             has_only_risen &= starts
                 .insert(*index, *start)

@@ -204,7 +204,10 @@ impl SourceClient {
                 None => Ok(found),
             }
         });
-        Ok(try_join_all(asking).await?.into_iter().flatten().collect())
+        let responses = try_join_all(asking).await?;
+        let mut all = BTreeMap::new();
+        all.extend(responses.into_iter().flatten());
+        Ok(all)
     }
 }
 

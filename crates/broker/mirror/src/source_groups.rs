@@ -194,5 +194,7 @@ pub(super) async fn same_topics(
         let is_same = mirrored.source_id.is_nil() || mirrored.source_id == it.topic_id;
         (it.error_code == 0 && is_same).then_some(topic.id)
     });
-    Ok(same.collect())
+    let mut same_ids = BTreeSet::new();
+    same_ids.extend(same);
+    Ok(same_ids)
 }

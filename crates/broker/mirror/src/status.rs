@@ -1,5 +1,7 @@
 //! The state of a mirror, as operators see it.
 
+use std::collections::BTreeMap;
+
 use dlog_broker_cluster::audit::listed;
 use dlog_broker_cluster::message::mirror::Progress;
 use dlog_metadata::mirror::{Mirror, Mirrored};
@@ -124,10 +126,12 @@ fn of_topic(
         .clone()
         .zip(0..)
         .filter(|(_, index)| !mirrored.state.is_done() && !mirrored.stopped.contains_key(index));
-    let waiting = waiting.filter_map(|(progress, index)| match progress {
+    let problems = waiting.filter_map(|(progress, index)| match progress {
         Some(progress) => Some((index, progress.problem.clone()?)),
         None => Some((index, "it has no leader that responds".to_owned())),
     });
+    let mut waiting = BTreeMap::new();
+    waiting.extend(problems);
     TopicStatus {
         name: topic.name.to_string(),
         state: mirrored.state,
@@ -136,6 +140,6 @@ fn of_topic(
         lag_ms: complete_ms.map(|at_ms| (now_ms - at_ms).max(0)),
         late_records: 0,
         stopped: mirrored.stopped.clone(),
-        waiting: waiting.collect(),
+        waiting,
     }
 }

@@ -1,6 +1,7 @@
 //! One change of a manifest: deletes due garbage, uploads the segments that are due, and then writes the manifest.
 //! In a tiered partition it also replaces and releases segments, and offloads local ones afterwards.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dlog_backup::OpenManifest;
@@ -168,7 +169,9 @@ impl<'a> Change<'a> {
             led.released_end = released_end.or(passed);
             if !led.broken.is_empty() {
                 let needed = replace::needed(manifest).map(|(it, _)| it.name);
-                led.broken = needed.filter(|it| led.broken.contains(it)).collect();
+                let mut still_broken = BTreeSet::new();
+                still_broken.extend(needed.filter(|it| led.broken.contains(it)));
+                led.broken = still_broken;
             }
             if self.led.is_copied {
                 led.progress

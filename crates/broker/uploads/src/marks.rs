@@ -201,10 +201,9 @@ pub(super) async fn send(remote: &Remote, session: &Session) {
                     },
                 ))
             });
-        sent = join_all(reports.collect::<Vec<_>>())
-            .await
-            .into_iter()
-            .collect();
+        let results = join_all(reports.collect::<Vec<_>>()).await;
+        sent.clear();
+        sent.extend(results);
     }
 }
 

@@ -188,10 +188,9 @@ impl Change<'_> {
                 .any(|named| named.start <= it.start && it.end <= named.end)
         };
         let next = self.next_held(open.stored()).await?.into_iter();
-        let chosen: BTreeSet<_> = next
-            .filter(|it| is_among(held, &it.offsets()))
-            .map(|it| it.name)
-            .collect();
+        let named_segments = next.filter(|it| is_among(held, &it.offsets()));
+        let mut chosen = BTreeSet::new();
+        chosen.extend(named_segments.map(|it| it.name));
         let draft = open.writer.begin(self.remote.node.random.uuid());
         for offsets in broken.iter().filter(|it| is_among(lost, it)) {
             // The next change replaces the part of the segment that is still local.
@@ -238,14 +237,9 @@ fn list_again(
     chain.list_in(draft, local_start, decided, aborted)?;
 
     let own = remains.segments.iter().filter(|it| it.lender.is_none());
-    let (described, mut unknown) = (
-        remains
-            .held
-            .iter()
-            .map(|it| it.name)
-            .collect::<BTreeSet<_>>(),
-        Vec::new(),
-    );
+    let mut described = BTreeSet::new();
+    described.extend(remains.held.iter().map(|it| it.name));
+    let mut unknown = Vec::new();
     let mut objects = remains.others.clone();
     for stored in own.filter(|it| !chain.has(it.segment.name)) {
         let segment = stored.segment;

@@ -80,8 +80,9 @@ fn by_leader(
     let image = state.image();
     let mut parts: BTreeMap<NodeId, BTreeMap<_, BTreeMap<i32, _>>> = BTreeMap::new();
     for (topic, answered) in request.topics.iter().zip(&response.topics) {
-        let refused = answered.partitions.iter().filter(|slot| is_refused(slot));
-        let refused: BTreeSet<_> = refused.map(|slot| slot.partition_index).collect();
+        let slots = answered.partitions.iter().filter(|slot| is_refused(slot));
+        let mut refused = BTreeSet::new();
+        refused.extend(slots.map(|slot| slot.partition_index));
         // Consumers use none of the other special timestamps.
         for asked in topic
             .partitions
@@ -107,7 +108,9 @@ fn by_leader(
         });
         (leader, topics.collect())
     });
-    requests.collect()
+    let mut by_leader = BTreeMap::new();
+    by_leader.extend(requests);
+    by_leader
 }
 
 async fn ask(

@@ -95,7 +95,8 @@ pub(super) fn gather(cluster: &Cluster) -> BoxFuture<'_, Survey> {
                 asked.push(figures_of(cluster, &image, broker.node_id));
             }
         }
-        let nodes = join_all(asked).await.into_iter().collect();
+        let mut nodes = BTreeMap::new();
+        nodes.extend(join_all(asked).await);
         Survey::new(MetadataImage::clone(&image), nodes)
     })
 }

@@ -34,16 +34,17 @@ pub struct Followed {
 
 pub(super) fn wanted<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Wanted {
     let owned = |(name, value): (&str, &str)| (name.to_owned(), Some(value.to_owned()));
-    settings.into_iter().map(owned).collect()
+    let mut wanted = Wanted::new();
+    wanted.extend(settings.into_iter().map(owned));
+    wanted
 }
 
 /// Returns the names of the optional settings that a topic has at the source.
 pub(super) fn optional_settings(source: &SourceTopic) -> BTreeSet<String> {
-    let names = source.configs.keys();
+    let is_optional = |name: &&String| OPTIONAL_SETTINGS.contains(&name.as_str());
+    let mut names = BTreeSet::new();
+    names.extend(source.configs.keys().filter(is_optional).cloned());
     names
-        .filter(|name| OPTIONAL_SETTINGS.contains(&name.as_str()))
-        .cloned()
-        .collect()
 }
 
 /// Returns the `delete.retention.ms` of a compacted topic, if the source has changed it or the cleanup policy.

@@ -159,7 +159,9 @@ impl Health {
                 .insert(sign.name())
                 .then_some(Notice::SignChanged(condition));
         }
-        *self = Self::Degraded(BTreeSet::from([sign.name()]));
+        let mut signs = BTreeSet::new();
+        signs.insert(sign.name());
+        *self = Self::Degraded(signs);
         Some(Notice::Degraded(condition))
     }
 

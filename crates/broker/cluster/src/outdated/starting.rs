@@ -100,8 +100,10 @@ impl Starting<'_> {
         let join = self.join.iter().map(|address| (address.clone(), None));
         let members = member_addresses(self.stored);
         let others = members.filter(|(member, _)| *member != self.stored.voter);
-        join.chain(others.map(|(member, address)| (address, Some(member))))
-            .collect()
+        let mut addresses = BTreeMap::new();
+        addresses.extend(join);
+        addresses.extend(others.map(|(member, address)| (address, Some(member))));
+        addresses
     }
 
     fn question(&self) -> PeerRequest {

@@ -228,14 +228,16 @@ impl SecurityChange {
                 login_secret,
             } => change_credentials(now, changes, login_secret),
             Self::AddAcls(acls) => {
-                let acls: BTreeSet<_> = acls.iter().collect();
-                let new = acls.into_iter().filter(|acl| !now.acls.contains(acl));
+                let mut distinct = BTreeSet::<&Acl>::new();
+                distinct.extend(acls);
+                let new = distinct.into_iter().filter(|acl| !now.acls.contains(acl));
                 new.map(|acl| MetadataRecord::AclAdded { acl: acl.clone() })
                     .collect()
             }
             Self::RemoveAcls(acls) => {
-                let acls: BTreeSet<_> = acls.iter().collect();
-                let known = acls.into_iter().filter(|acl| now.acls.contains(acl));
+                let mut distinct = BTreeSet::<&Acl>::new();
+                distinct.extend(acls);
+                let known = distinct.into_iter().filter(|acl| now.acls.contains(acl));
                 known
                     .map(|acl| MetadataRecord::AclRemoved { acl: acl.clone() })
                     .collect()

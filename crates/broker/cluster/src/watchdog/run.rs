@@ -1,5 +1,6 @@
 //! The watchdog's thread: it gives the readings and reports to the pure modules, and carries out their decisions.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -113,8 +114,10 @@ impl Watcher {
         let rooms = nodes
             .iter()
             .filter_map(|it| Some((it.id, it.condition.room?)));
+        let mut by_node = BTreeMap::new();
+        by_node.extend(rooms);
         *watchdog.results.lock() = Results {
-            rooms: rooms.collect(),
+            rooms: by_node,
             findings: seen.findings,
             own_verdict: newest.verdict,
             own,

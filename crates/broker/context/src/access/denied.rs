@@ -21,7 +21,8 @@ pub async fn denied_requests(state: &Arc<BrokerState>) -> DeniedRequests {
     let others = state
         .cluster
         .ask_others(&PeerRequest::Denials, PEER_TIMEOUT);
-    let mut kinds: BTreeMap<_, _> = still_denied(state).into_iter().collect();
+    let mut kinds = BTreeMap::new();
+    kinds.extend(still_denied(state));
     let mut silent = Vec::new();
     for (node, answer) in others.await {
         let Some(PeerAnswer::Denials(denials)) = answer else {
@@ -117,7 +118,8 @@ fn without_needless(kinds: BTreeMap<Denial, Times>) -> Vec<(Denial, Times)> {
     let writes = kinds.keys().filter(|denial| {
         (denial.operation, denial.resource_type) == (Operation::Write, ResourceType::Topic)
     });
-    let writers: BTreeSet<_> = writes.map(|denial| denial.principal.clone()).collect();
+    let mut writers = BTreeSet::new();
+    writers.extend(writes.map(|denial| denial.principal.clone()));
     let needed = kinds.into_iter().filter(|(denial, _)| {
         denial.operation != Operation::IdempotentWrite || !writers.contains(&denial.principal)
     });

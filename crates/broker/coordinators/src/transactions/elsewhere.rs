@@ -110,5 +110,7 @@ async fn ask(
             (partition, one.partition_error_code)
         })
     });
-    Ok(codes.collect())
+    let mut by_partition = BTreeMap::new();
+    by_partition.extend(codes);
+    Ok(by_partition)
 }

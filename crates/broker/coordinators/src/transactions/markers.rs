@@ -257,7 +257,9 @@ async fn ask(
             (partition, one.error_code)
         })
     });
-    Ok(codes.collect())
+    let mut by_partition = BTreeMap::new();
+    by_partition.extend(codes);
+    Ok(by_partition)
 }
 
 /// Has the coordinator of groups end a transaction in its partition.

@@ -74,7 +74,8 @@ impl SessionPartitions {
     }
 
     pub(super) fn activate_all(&mut self) {
-        self.active = self.partitions.keys().copied().collect();
+        self.active.clear();
+        self.active.extend(self.partitions.keys().copied());
     }
 
     /// The active partitions, beginning with another one each time.

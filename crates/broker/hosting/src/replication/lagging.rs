@@ -71,7 +71,8 @@ pub(super) async fn run(cluster: Arc<Cluster>, mut overdue: UnboundedReceiver<Ov
 
 /// Announces the lagging followers of `first` and of later partitions, until there are none.
 async fn announce(cluster: &Cluster, first: Overdue, later: &mut UnboundedReceiver<Overdue>) {
-    let mut watched = BTreeMap::<PartitionKey, _>::from([(first.partition.key(), first)]);
+    let mut watched = BTreeMap::<PartitionKey, _>::new();
+    watched.insert(first.partition.key(), first);
     let mut has_announced = false;
     while !watched.is_empty() {
         tokio::time::sleep(PAUSE).await;

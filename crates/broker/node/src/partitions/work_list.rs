@@ -114,7 +114,8 @@ impl Visits {
 
     /// Each partition once, in an order that does not depend on the order of the changes.
     fn take(&mut self, now_ms: i64) -> BTreeSet<PartitionKey> {
-        let mut keys: BTreeSet<_> = std::mem::take(&mut self.changed).into_iter().collect();
+        let mut keys = BTreeSet::new();
+        keys.extend(std::mem::take(&mut self.changed));
         while let Some(&(at_ms, key)) = self.by_time.first()
             && at_ms <= now_ms
         {
