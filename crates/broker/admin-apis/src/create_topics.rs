@@ -8,7 +8,6 @@ use dlog_broker_context::{BrokerState, Context};
 use dlog_broker_coordinators::topics::{NewTopic, TopicError};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{
@@ -80,7 +79,7 @@ fn planned(topic: &CreatableTopic) -> Result<NewTopic, TopicError> {
             )
         })
         .collect();
-    assignments.cold_sort_by_key(|(index, _)| *index);
+    assignments.sort_by_key(|(index, _)| *index);
     if let Some(twice) = assignments.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         let message = format!(
             "Found multiple manual partition assignments for partition {}",

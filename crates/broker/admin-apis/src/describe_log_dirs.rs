@@ -9,7 +9,6 @@ use dlog_broker_context::{BrokerState, Context};
 use dlog_broker_node::partitions::HostedTopic;
 use dlog_protocol::{ProtocolError, RawRequest, newer};
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -48,7 +47,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
 fn describe(state: &BrokerState, request: &DescribeLogDirsRequest) -> DescribeLogDirsResult {
     let dir = &state.config.data_dir;
     let mut hosted = state.partitions.topics();
-    hosted.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    hosted.sort_by(|a, b| a.name.cmp(&b.name));
     // Group the requested partitions by topic first. Searching the whole request for each topic would take
     // time in proportion to the product of both.
     let asked = request.topics.as_ref().map(|topics| {

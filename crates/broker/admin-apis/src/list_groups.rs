@@ -4,7 +4,6 @@ use dlog_broker_client_apis::message_parts::text;
 use dlog_broker_context::Context;
 use dlog_groups::{GroupError, GroupListing};
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -24,7 +23,7 @@ pub async fn handle(ctx: &Context, request: ListGroupsRequest) -> ListGroupsResp
     match list(ctx, &request).await {
         Ok(mut groups) => {
             groups.retain(is_visible);
-            groups.cold_sort_by(|a, b| a.group_id.cmp(&b.group_id));
+            groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
             let shown = groups.into_iter().map(|group| listed(ctx.version, group));
             ListGroupsResponse::default().with_groups(shown.collect())
         }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use dlog_broker_client_apis::message_parts::text;
 use dlog_broker_context::Context;
 use dlog_security::acl::{Operation, Resource};
-use dlog_sort::ColdSort;
 use dlog_transactions::{ListFilter, ListedTransaction, TransactionError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
@@ -39,7 +38,7 @@ pub async fn handle(ctx: &Context, request: ListTransactionsRequest) -> ListTran
                 let on = Resource::transactional_id(&listed.transactional_id);
                 rights.sees(Operation::Describe, on)
             });
-            found.cold_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+            found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
             ListTransactionsResponse::default()
                 .with_unknown_state_filters(unknown_states.into_iter().map(text).collect())
                 .with_transaction_states(found.iter().map(shown).collect())

@@ -21,7 +21,6 @@ use dlog_broker_coordinators::transactions::STATE_TOPIC;
 use dlog_broker_uploads::{Session, periods, sleep_ms};
 use dlog_metadata::MetadataImage;
 use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId};
-use dlog_sort::ColdSort;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
@@ -205,7 +204,7 @@ async fn try_to_note_ends(
 
     // A leader that has its epoch in these metadata was not deposed when it answered.
     let image = newest_metadata(state).await?;
-    named.cold_sort_by_key(|end| end.leader_epoch);
+    named.sort_by_key(|end| end.leader_epoch);
     let named: BTreeMap<_, _> = named.into_iter().map(|end| (end.id, end)).collect();
     let coordinators = image
         .topic(STATE_TOPIC)

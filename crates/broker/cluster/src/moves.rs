@@ -10,7 +10,6 @@ use dlog_metadata::record::{PartitionChange, PartitionState};
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage, verdicts};
 use dlog_replication::election;
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -313,7 +312,7 @@ impl Planner<'_> {
         let mut partitions = self.partitions();
         let part =
             |(topic, index, _): &Located<'_>| f64::from(*index) / topic.partitions.len() as f64;
-        partitions.cold_sort_by(|one, other| part(one).total_cmp(&part(other)));
+        partitions.sort_by(|one, other| part(one).total_cmp(&part(other)));
         let moves = self.next_moves(partitions, FillLimit::Rebalance, &|now, load| {
             let moves = now.replicas.iter().filter_map(|&old| {
                 let new = self.successor(now, old, load)?;

@@ -9,7 +9,6 @@ use dlog_broker_cluster::mirror_commands::MirrorStep;
 use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::mirror::{Mirror, MirrorState, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
-use dlog_sort::ColdSort;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -232,7 +231,7 @@ impl Draining<'_> {
             .active_producers(topic, *index)
             .await
             .unwrap_or_default();
-        producers.cold_sort_by_key(|it| {
+        producers.sort_by_key(|it| {
             std::cmp::Reverse((it.transaction_start.is_some(), it.last_timestamp_ms))
         });
         let ids: Vec<_> = producers

@@ -7,7 +7,6 @@ use dlog_broker_cluster::message::mirror::Progress;
 use dlog_metadata::mirror::{Mirror, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::Resource;
-use dlog_sort::ColdSort;
 use dlog_view::mirrors::{MirrorStatus, TopicStatus};
 
 use super::leader::Reports;
@@ -71,7 +70,7 @@ pub(super) fn of(
         ..of_topic(topic, mirrored, reports, now_ms)
     });
     let mut topics: Vec<_> = topics.collect();
-    topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
     let skipped = findings
         .skipped
         .iter()

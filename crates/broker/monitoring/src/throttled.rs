@@ -8,7 +8,6 @@ use dlog_broker_cluster::{PeerAnswer, PeerRequest};
 use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::quotas::throttled::ClientName;
 use dlog_broker_node::metrics::encode;
-use dlog_sort::ColdSort;
 use dlog_view::throttled::{Throttled, ThrottledClient};
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -31,7 +30,7 @@ pub async fn in_cluster(state: &BrokerState) -> Throttled {
             _ => all.silent.push(node),
         }
     }
-    all.clients.cold_sort_by_key(|it| Reverse(it.delay_ms));
+    all.clients.sort_by_key(|it| Reverse(it.delay_ms));
     all
 }
 

@@ -13,7 +13,6 @@ use dlog_protocol::newer::share_acknowledge::{RejectReason, decode_request};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::acl::{Operation, Resource};
 use dlog_share::{AcknowledgeKind, AcknowledgementBatch, SessionKey, check_acknowledgements};
-use dlog_sort::ColdSort;
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -49,7 +48,7 @@ pub(super) fn session_key(
 /// [`ProtocolError`] for a malformed request.
 pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolError> {
     let (request, mut reasons) = decode_request(raw)?;
-    reasons.cold_sort_by_key(|it| it.partition);
+    reasons.sort_by_key(|it| it.partition);
     let rights = ctx.rights();
     let refuse = |refusal: ShareRefusal| {
         let reply = share::share_acknowledge_reply(raw, (refusal.error.code(), 0), &[]);

@@ -19,7 +19,6 @@ use dlog_remote::{
     Chain, Decided, EpochStart, Manifest, PartitionId, RemoteSegment, StoredSegment, Summary,
     object,
 };
-use dlog_sort::ColdSort;
 use dlog_storage::Log;
 
 use super::change::{self, Change};
@@ -297,7 +296,7 @@ fn lost_manifest(repaired: &Manifest, held: &[StoredSegment]) -> Result<Option<M
 
 /// Joins ranges that touch or overlap.
 fn joined(mut ranges: Vec<Range<i64>>) -> Vec<Range<i64>> {
-    ranges.cold_sort_by_key(|it| it.start);
+    ranges.sort_by_key(|it| it.start);
     ranges.dedup_by(|next, kept| {
         let touches = next.start <= kept.end;
         kept.end = if touches {

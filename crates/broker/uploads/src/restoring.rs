@@ -16,7 +16,6 @@ use dlog_metadata::MetadataImage;
 use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_objects::Location;
 use dlog_remote::{Backup, Manifest, PartitionCopy, PartitionId, Piece};
-use dlog_sort::ColdSort;
 use dlog_storage::Role;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc};
@@ -202,7 +201,7 @@ impl Shared {
     ) -> BTreeMap<PartitionKey, Running> {
         let mut restores: Vec<_> = image.restores().collect();
         // Groups come first: their members need them for every topic.
-        restores.cold_sort_by_key(|(topic, _)| !topic.name.starts_with("__"));
+        restores.sort_by_key(|(topic, _)| !topic.name.starts_with("__"));
         let mut running = BTreeMap::new();
         for (topic, restore) in restores {
             let hosted = self.remote.partitions.topic_by_id(topic.id);

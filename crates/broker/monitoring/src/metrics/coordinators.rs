@@ -12,7 +12,6 @@ use dlog_broker_context::lag::snapshot::{GroupLag, LagSnapshot, PartitionLag};
 use dlog_broker_coordinators::coordinator::{Coordinators as All, Kind};
 use dlog_broker_node::metrics::encode;
 use dlog_groups::{GroupCoordinator, GroupState};
-use dlog_sort::ColdSort;
 use dlog_transactions::TransactionCoordinator;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -175,7 +174,7 @@ pub(super) fn sorted(known: &LagSnapshot) -> Vec<&GroupLag> {
     let with_offsets = known.groups.iter().filter(|one| !one.partitions.is_empty());
     let mut groups: Vec<_> = with_offsets.collect();
     // The sort is stable, so groups that are equally far behind keep their order.
-    groups.cold_sort_by_key(|one| (one.since_ms().unwrap_or(i64::MAX), Reverse(one.records())));
+    groups.sort_by_key(|one| (one.since_ms().unwrap_or(i64::MAX), Reverse(one.records())));
     groups
 }
 

@@ -8,7 +8,6 @@ use dlog_broker_node::disk_space::{Figures, Level, used_ratio};
 use dlog_broker_node::metrics::encode;
 use dlog_broker_node::partitions::{HostedTopic, Partition};
 use dlog_replication::ReportedIsr;
-use dlog_sort::ColdSort;
 use dlog_storage::{FlushPolicy, Log};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
@@ -247,7 +246,7 @@ fn encode_partitions(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         }
     }
     sums.relaxed = relaxed.len() as i64;
-    relaxed.cold_sort_by(|(one, _), (other, _)| one.topic.cmp(&other.topic));
+    relaxed.sort_by(|(one, _), (other, _)| one.topic.cmp(&other.topic));
     relaxed.truncate(MAX_NAMED);
     sums.encode(encoder)?;
     encode::gauges(

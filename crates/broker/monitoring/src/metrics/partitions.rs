@@ -11,7 +11,6 @@ use dlog_broker_node::metrics::encode::{self, PartitionLabel};
 use dlog_broker_node::partitions::Partition;
 use dlog_metadata::MetadataImage;
 use dlog_replication::ReportedIsr;
-use dlog_sort::ColdSort;
 use dlog_storage::Log;
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -118,7 +117,7 @@ pub(super) fn encode_others(
 /// The partitions in a stable order, so that each one stays in the same of the two outputs.
 fn sorted(state: &BrokerState) -> Vec<Arc<Partition>> {
     let mut topics = state.partitions.topics();
-    topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
     let partitions = topics.iter().flat_map(|topic| topic.partitions());
     partitions.cloned().collect()
 }

@@ -8,7 +8,6 @@ use dlog_broker_context::BrokerState;
 use dlog_broker_coordinators::share::status::GroupSums;
 use dlog_broker_node::metrics::encode;
 use dlog_share::Events;
-use dlog_sort::ColdSort;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::coordinators::{GroupLabel, MAX_GROUPS, age_s, sorted};
@@ -54,7 +53,7 @@ const GAUGES: [Gauge; 6] = [
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
     let mut groups = Vec::from_iter(state.share.sums(&state.coordinators));
-    groups.cold_sort_by_key(|(_, it)| {
+    groups.sort_by_key(|(_, it)| {
         Reverse((
             it.failing_letters,
             it.full_windows,
@@ -74,7 +73,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         events.entry(group.clone()).or_default();
     }
     let mut events = Vec::from_iter(events);
-    events.cold_sort_by_key(|(_, it)| Reverse((it.deleted, it.expired_locks, it.redeliveries)));
+    events.sort_by_key(|(_, it)| Reverse((it.deleted, it.expired_locks, it.redeliveries)));
     events.truncate(MAX_GROUPS);
     // The generator of docs/METRICS.md takes the type of a table from the next call that exports one.
     let event_counters: [Counter; 3] = [

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use dlog_sort::ColdSort;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
@@ -115,9 +114,7 @@ impl Topics {
             .collect();
         drop(known);
         // Topics that are equally busy stay in the order of their names, so that they do not change places.
-        topics.cold_sort_by_key(|(_, [bytes_in, bytes_out, _])| {
-            std::cmp::Reverse(bytes_in + bytes_out)
-        });
+        topics.sort_by_key(|(_, [bytes_in, bytes_out, _])| std::cmp::Reverse(bytes_in + bytes_out));
         topics
     }
 

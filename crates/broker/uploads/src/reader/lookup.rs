@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dlog_broker_node::partitions::{Partition, Waiting};
 use dlog_remote::{Chunk, Manifest, Released};
-use dlog_sort::ColdSort;
 use dlog_storage::TimestampOffset;
 use dlog_storage::record::{Batch, RecordError};
 use kafka_protocol::ResponseError;
@@ -124,7 +123,7 @@ impl Source<'_> {
     async fn largest_timestamp(&self, manifest: &Manifest) -> Result<i64, ResponseError> {
         let mut largest_ms = -1;
         let mut segments = self.segments(manifest);
-        segments.cold_sort_by_key(|it| std::cmp::Reverse(it.summary().max_timestamp_ms));
+        segments.sort_by_key(|it| std::cmp::Reverse(it.summary().max_timestamp_ms));
         for released in segments {
             if released.summary().max_timestamp_ms <= largest_ms {
                 break;
