@@ -288,7 +288,7 @@ pub mod cluster {
     pub use dlog_broker_node::config::PEER_LISTENER;
 
     pub mod health {
-        pub use dlog_broker_cluster::health::{Lagging, LaggingPartition};
+        pub use dlog_broker_cluster::message::{Lagging, LaggingPartition};
     }
 
     pub mod message {

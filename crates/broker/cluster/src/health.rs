@@ -9,37 +9,14 @@ use std::time::Duration;
 use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::MetadataImage;
 use dlog_replication::{NodeId, PartitionState, ReportedIsr};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::Cluster;
+use super::message::{Lagging, LaggingPartition};
 
 /// Time for which an announcement counts. The leader repeats it much more often.
 const VALID_FOR: Duration = Duration::from_secs(10);
-
-/// The announcement of a leader: all its partitions with lagging members of the ISR. It replaces the previous one.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Lagging {
-    /// The leader.
-    pub leader: NodeId,
-    /// The partitions.
-    pub partitions: Vec<LaggingPartition>,
-}
-
-/// A partition with lagging members of the ISR.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LaggingPartition {
-    /// Id of the topic.
-    pub topic: Uuid,
-    /// Index in the topic.
-    pub partition: i32,
-    /// The epoch of the leader.
-    pub leader_epoch: i32,
-    /// The members that have lacked records for longer than `replica.lag.time.max.ms`.
-    pub followers: Vec<NodeId>,
-}
 
 /// The last announcement of a leader.
 #[derive(Debug)]
@@ -96,6 +73,8 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
     #[test]

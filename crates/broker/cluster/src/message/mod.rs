@@ -4,9 +4,12 @@
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages`
 //! says which changes they bear; its samples show what they read.
 
+mod data_directory;
+mod lagging;
 pub mod mirror;
 mod node_status;
 mod queues;
+pub(crate) mod quorum;
 mod report;
 pub mod uploads;
 pub(crate) mod vitals;
@@ -21,15 +24,16 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::{Answer, Command};
-use super::outdated::{FolderAnswer, FolderQuestion};
-use super::quorum::Quorum;
+pub use data_directory::{FolderAnswer, FolderQuestion};
 pub use dlog_broker_node::partitions::Held;
 pub use dlog_view::answers::{
     Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
 };
+pub use lagging::{Lagging, LaggingPartition};
 pub use node_status::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
 pub use queues::QueuePosition;
 pub use queues::WorkerReservation;
+use quorum::Quorum;
 pub use report::CONFIRM_REPORTS;
 pub use report::REPORT;
 
@@ -89,7 +93,7 @@ pub enum PeerRequest {
     /// Report the progress of a follower to its leader.
     Report(Report),
     /// Announce the lagging followers of a leader.
-    Lagging(super::health::Lagging),
+    Lagging(Lagging),
     /// Read records, and return their checksum.
     Read(RecordRange),
     /// Return the offsets ahead of these positions, in partitions that the asked node leads.

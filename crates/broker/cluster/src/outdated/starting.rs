@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::super::bootstrap::ANSWER_TIMEOUT;
-use super::super::message::{Joining, PeerAnswer, PeerRequest};
+use super::super::message::{FolderAnswer, FolderQuestion, Joining, PeerAnswer, PeerRequest};
 use super::super::{Links, ask, members};
+use super::member_addresses;
 use super::verdict::{
     Answers, Outdated, Verdict, committed_end, conclude, find_exclusion, judge_one,
 };
-use super::{FolderAnswer, FolderQuestion, member_addresses};
 
 /// How long a node waits for the other voters after a first answer, when there is no controller.
 const OTHER_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);

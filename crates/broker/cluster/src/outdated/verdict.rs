@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dlog_broker_node::run_history::Runs;
 use dlog_controller::{StoredMetadata, VoterId, replaced_quorums};
 
-use super::{FolderAnswer, registrations};
+use super::registrations;
+use crate::message::FolderAnswer;
 
 /// Why a data folder must not be used for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,8 +284,8 @@ mod tests {
     use dlog_metadata::checksum::Checksum;
     use uuid::Uuid;
 
-    use super::super::FolderQuestion;
     use super::*;
+    use crate::message::FolderQuestion;
 
     fn voter(node: i32) -> VoterId {
         VoterId {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_cluster::health::{Lagging, LaggingPartition};
+use dlog_broker_cluster::message::{Lagging, LaggingPartition};
 use dlog_broker_cluster::{Cluster, PeerRequest};
 use dlog_broker_node::partitions::{Partition, PartitionKey};
 use tokio::sync::mpsc::UnboundedReceiver;

@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 
 use dlog_broker_cluster::frames::GREETING;
 use dlog_broker_cluster::message::{
-    self, CONFIRM_REPORTS, Envelope, Hello, Member, PeerAnswer, PeerRequest, RAFT, REQUEST, Report,
+    self, CONFIRM_REPORTS, Envelope, FolderAnswer, Hello, Member, PeerAnswer, PeerRequest, RAFT,
+    REQUEST, Report,
 };
-use dlog_broker_cluster::outdated::{self, FolderAnswer};
-use dlog_broker_cluster::{Cluster, members, voting, watchdog};
+use dlog_broker_cluster::{Cluster, members, outdated, voting, watchdog};
 use dlog_broker_context::BrokerState;
 use dlog_broker_context::connection::clients;
 use dlog_broker_coordinators::share;
