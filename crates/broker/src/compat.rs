@@ -315,8 +315,9 @@ pub mod cluster {
 
     pub mod mirror {
         pub use dlog_broker_cluster::mirror_commands::{
-            MIRRORED_SETTINGS, MirrorChange, MirrorStep, PlanChange, SourceTopic,
+            MirrorChange, MirrorStep, PlanChange, SourceTopic,
         };
+        pub use dlog_broker_cluster::plan::mirrored::MIRRORED_SETTINGS;
     }
 
     pub mod moves {

@@ -3,6 +3,7 @@
 use dlog_backup::topic::Source;
 use dlog_broker_cluster::audit::{self, Effect, Subject};
 use dlog_broker_cluster::message::uploads::Mend;
+use dlog_broker_cluster::text::listed;
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_broker_node::request_id;
 
@@ -71,7 +72,7 @@ fn mending(request: &MendRequest) -> Option<String> {
     };
     let offsets =
         (offsets.iter()).map(|it| format!("{} to {}", it.start, it.end.saturating_sub(1)));
-    let offsets = audit::listed(offsets);
+    let offsets = listed(offsets);
     Some(format!("gave up the {kind} offsets {offsets} of {place}"))
 }
 

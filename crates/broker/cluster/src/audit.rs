@@ -3,8 +3,6 @@
 //! Each change of the metadata passes [`Cluster::submit`](super::Cluster::submit), which logs it. Handlers log all other changes
 //! through `access::audit`. *A refused change has no line, and no line has the value of a setting, which may be secret.*
 
-use std::fmt::Display;
-
 use dlog_broker_node::{request_id, tiering};
 use dlog_metadata::MetadataImage;
 use dlog_metadata::record::ConfigResource;
@@ -13,6 +11,7 @@ use kafka_protocol::ResponseError;
 
 use super::moves::Election;
 use super::plan::TopicError;
+use super::text::listed;
 use super::{Answer, Command};
 
 /// Most bytes of the text of one change. A request may name many partitions, and names of 32 KiB.
@@ -96,12 +95,6 @@ pub fn shortened(text: &str, max_bytes: usize) -> String {
         return text.to_owned();
     }
     format!("{}…", &text[..text.floor_char_boundary(max_bytes)])
-}
-
-/// The elements with commas between them.
-pub fn listed(elements: impl IntoIterator<Item = impl Display>) -> String {
-    let texts: Vec<_> = elements.into_iter().map(|one| one.to_string()).collect();
-    texts.join(", ")
 }
 
 /// A change of the metadata, which is logged when its result is known.

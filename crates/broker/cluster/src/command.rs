@@ -429,7 +429,10 @@ impl Command {
             } => leave(planner, *node, *is_leaving),
             Self::RollBackRemoval { node, .. } => roll_back_removal(planner, *node),
             Self::Unregister { node, .. } => unregister(planner, *node),
-            Self::ChangeIsr { node, changes } => Ok(isr::change(planner, *node, changes)),
+            Self::ChangeIsr { node, changes } => {
+                let (records, refused) = isr::change(planner, *node, changes);
+                Ok((records, Answer::IsrChanged { refused }))
+            }
             Self::GiveUp {
                 node, partitions, ..
             } => done(isr::give_up(planner, *node, partitions)),

@@ -2,19 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use dlog_broker_node::partitions::{Brokers, PartitionKey, state_in};
+use dlog_broker_node::partitions::{PartitionKey, state_in};
 use dlog_controller::elections;
 use dlog_metadata::MetadataImage;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{self, Flag, ReplicaFlags};
-use dlog_metadata::{MetadataRecord, TopicImage, verdicts};
-use dlog_replication::{IsrChange, Rank};
+use dlog_metadata::{MetadataRecord, TopicImage};
+use dlog_replication::IsrChange;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Cluster;
-use super::command::Answer;
 use super::moves::Changes;
 use crate::plan::{Planner, TopicError};
 
@@ -27,26 +25,6 @@ pub struct IsrProposal {
     pub partition: i32,
     /// The change that its leader proposes.
     pub change: IsrChange,
-}
-
-impl Cluster {
-    /// Whether verdicts and demotions count under the current controller.
-    pub fn are_verdicts_in_force(&self) -> bool {
-        let controller = self.controller.leader().map(|leader| leader.node);
-        verdicts::are_in_force(&self.image(), controller)
-    }
-}
-
-impl Brokers for Cluster {
-    fn can_join(&self, node: i32, registered: i64) -> bool {
-        self.serves(node, registered)
-    }
-
-    fn rank(&self, node: i32) -> Option<Rank> {
-        let rank = verdicts::rank(&self.image(), node)?;
-        let counts = rank != Rank::Healthy && self.are_verdicts_in_force();
-        Some(if counts { rank } else { Rank::Healthy })
-    }
 }
 
 /// Changes a partition to the state that `next` returns. Returns whether it changed.
@@ -65,11 +43,13 @@ fn change_one(
 
 /// Applies the proposals of a leader that fit the newest metadata. Partitions whose new replicas are all in sync drop
 /// the old ones.
+///
+/// Returns the records, and the indexes of the refused proposals.
 pub(crate) fn change(
     planner: &Planner<'_>,
     leader: i32,
     proposals: &[IsrProposal],
-) -> (Vec<MetadataRecord>, Answer) {
+) -> (Vec<MetadataRecord>, Vec<usize>) {
     let image = planner.image;
     // Only brokers that could lead may join.
     let registration = |node| {
@@ -87,7 +67,7 @@ pub(crate) fn change(
             refused.push(at);
         }
     }
-    (changes.into_records(), Answer::IsrChanged { refused })
+    (changes.into_records(), refused)
 }
 
 /// Has other replicas take over partitions that a broker cannot write any more, if there are others.

@@ -7,11 +7,11 @@
 //! |---|---|
 //! | Turning commands into metadata records | `command`, `plan`, `isr`, `moves`, `restore`, `tiering_commands`, `mirror_commands` |
 //! | Reaching the controller | `forwarding`, `read_index`, `waiting`, `majority` |
-//! | Tasks of the controller | `supervisor`, `fencings`, `auto_rebalance`, `disk_budget`, `voting` |
+//! | Tasks of the controller | `supervisor`, `fencings`, `auto_rebalance`, `disk_budget`, `restorers`, `voting` |
 //! | Membership of the metadata quorum | `bootstrap`, `members`, `quorum`, `locate`, `outdated`, `removal` |
-//! | Detecting failed and slow nodes | `watchdog`, `conditions`, `process_exit`, `liveness`, `disk_check`, `client_fencing` |
+//! | Detecting failed and slow nodes | `watchdog`, `conditions`, `process_exit`, `liveness`, `disk_check`, `client_fencing`, `ranking` |
 //! | Messages between nodes | `message`, `frames`, `links`, `reports`; `peers` for Kafka connections |
-//! | Reports for operators | `status`, `health`, `notices`, `audit` |
+//! | Reports for operators | `status`, `health`, `notices`, `audit`, `text` |
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.
 
@@ -46,13 +46,16 @@ mod peers;
 pub mod plan;
 mod process_exit;
 mod quorum;
+mod ranking;
 mod read_index;
 pub mod removal;
 pub mod reports;
 pub mod restore;
+mod restorers;
 pub mod status;
 mod status_inputs;
 pub mod supervisor;
+pub mod text;
 pub mod tiering_commands;
 pub mod voting;
 pub mod waiting;

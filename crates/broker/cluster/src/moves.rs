@@ -13,8 +13,8 @@ use dlog_replication::election;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
-use crate::disk_budget::Budget;
-use crate::plan::{Planner, TopicError};
+use crate::plan::budget::{Budget, lack_of_space};
+use crate::plan::{Located, Planner, TopicError};
 
 /// Largest number of partitions that copy to new replicas at a time, because a broker is removed or for an even
 /// distribution. Moves that are requested by name have no limit.
@@ -306,6 +306,49 @@ impl Planner<'_> {
         (moves.are_more || moves.are_under_way).then_some(moves.records)
     }
 
+    /// Checks that the staying nodes have room for all replicas of `node`, and of the nodes that are leaving already.
+    pub(crate) fn check_room_without(&self, node: i32) -> Result<(), TopicError> {
+        let leaves = |other: &i32| *other == node || self.is_leaving(*other);
+        let mut load = Load::new(self, FillLimit::Plan);
+        load.counts.remove(&node);
+        for (topic, index, now) in self.partitions() {
+            load.partition = (topic.id, index);
+            let mut replicas = target_of(now);
+            while let Some(old) = replicas.iter().copied().find(leaves) {
+                let before = PartitionState::new(replicas);
+                let Some(new) = self.successor_of_leaving(&before, old, &load) else {
+                    break;
+                };
+                replicas = replaced(&before, old, new);
+                load.moved(&before.replicas, &replicas);
+            }
+        }
+        let Some(figures) = load.budget.shortage() else {
+            return Ok(());
+        };
+        let fact = format!("the other nodes lack disk space for the replicas of node {node}");
+        Err(lack_of_space(&fact, &figures))
+    }
+
+    /// The records that cancel the moves away from a node that stays after all. It gets its place among the replicas back.
+    pub(crate) fn cancel_moves_from(&self, node: i32) -> Vec<MetadataRecord> {
+        let mut changes = Changes::default();
+        for (topic, index, now) in self.partitions() {
+            // A new replica that is in sync needs no more room, and the partition may need it.
+            if let [new] = now.adding[..]
+                && now.removing == [node]
+                && !now.isr.contains(&new)
+            {
+                let target = replaced(&PartitionState::new(target_of(now)), new, node);
+                let can_lead = |other| self.image.is_active(other);
+                if let Some(next) = now.reassign(&target, self.min_insync(topic, now), can_lead) {
+                    changes.add(topic, index, now, next);
+                }
+            }
+        }
+        changes.into_records()
+    }
+
     /// The next moves to an even distribution. `None` when it is even.
     pub(crate) fn rebalance(&self) -> Option<Vec<MetadataRecord>> {
         // Each topic gives the same part of its partitions. Otherwise a new node would get only the first topics.
@@ -331,24 +374,9 @@ impl Planner<'_> {
     }
 
     /// As [`Self::successor`], in any rack if there is no such node.
-    pub(super) fn successor_of_leaving(
-        &self,
-        now: &PartitionState,
-        old: i32,
-        load: &Load,
-    ) -> Option<i32> {
+    fn successor_of_leaving(&self, now: &PartitionState, old: i32, load: &Load) -> Option<i32> {
         let next = self.successor(now, old, load);
         next.or_else(|| load.least(|node| !now.replicas.contains(&node)))
-    }
-
-    /// Whether the replicas are on as many nodes and in as many racks with `new` in the place of `old`.
-    pub(super) fn can_replace(&self, replicas: &[i32], old: i32, new: i32) -> bool {
-        let shares_rack = |node| {
-            let mut others = replicas.iter().filter(|other| **other != old);
-            self.rack(node)
-                .is_some_and(|rack| others.any(|other| self.rack(*other) == Some(rack)))
-        };
-        !replicas.contains(&new) && (shares_rack(old) || !shares_rack(new))
     }
 
     /// The next moves of replicas from unregistered nodes to others. `None` when no such move can begin.
@@ -403,21 +431,6 @@ impl Planner<'_> {
         self.image.broker(node).is_some_and(|it| it.is_leaving)
     }
 
-    pub(super) fn rack(&self, node: i32) -> Option<&str> {
-        self.image.broker(node)?.rack.as_deref()
-    }
-
-    pub(super) fn partitions(&self) -> Vec<Located<'_>> {
-        let topics = self.image.topics();
-        topics
-            .flat_map(|topic| {
-                (0..)
-                    .zip(topic.partitions.iter())
-                    .map(move |(index, now)| (&**topic, index, now))
-            })
-            .collect()
-    }
-
     /// Moves partitions in this order as `target` says, a bounded number at a time. Replicas on unregistered nodes are replaced first.
     fn next_moves(
         &self,
@@ -469,9 +482,6 @@ impl Planner<'_> {
     }
 }
 
-/// A partition with its topic and its index.
-pub(super) type Located<'a> = (&'a TopicImage, i32, &'a PartitionState);
-
 /// The next moves of partitions to other replicas.
 struct Moves {
     records: Vec<MetadataRecord>,
@@ -482,22 +492,30 @@ struct Moves {
 }
 
 /// The replicas with one in the place of another.
-pub(super) fn replaced(now: &PartitionState, old: i32, new: i32) -> Vec<i32> {
+fn replaced(now: &PartitionState, old: i32, new: i32) -> Vec<i32> {
     let replace = |node: &i32| if *node == old { new } else { *node };
     now.replicas.iter().map(replace).collect()
 }
 
+/// The replicas of a partition after its move.
+fn target_of(now: &PartitionState) -> Vec<i32> {
+    let replicas = now.replicas.iter().copied();
+    replicas
+        .filter(|node| !now.removing.contains(node))
+        .collect()
+}
+
 /// The replicas and the room of the brokers during a plan.
-pub(super) struct Load {
+struct Load {
     /// Number of replicas on each broker that can get more.
-    pub(super) counts: BTreeMap<i32, usize>,
-    pub(super) budget: Budget,
+    counts: BTreeMap<i32, usize>,
+    budget: Budget,
     /// The partition that is being placed.
-    pub(super) partition: PartitionKey,
+    partition: PartitionKey,
 }
 
 impl Load {
-    pub(super) fn new(planner: &Planner<'_>, limit: FillLimit) -> Self {
+    fn new(planner: &Planner<'_>, limit: FillLimit) -> Self {
         let mut load = BTreeMap::new();
         load.extend(planner.placeable().into_iter().map(|node| (node, 0)));
         let topics = planner.image.topics();
@@ -527,7 +545,7 @@ impl Load {
             .map(|(node, _)| *node)
     }
 
-    pub(super) fn moved(&mut self, from: &[i32], to: &[i32]) {
+    fn moved(&mut self, from: &[i32], to: &[i32]) {
         self.budget.charge(self.partition, from, to);
         for node in from.iter().filter(|node| !to.contains(node)) {
             if let Some(count) = self.counts.get_mut(node) {

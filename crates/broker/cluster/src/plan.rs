@@ -1,13 +1,19 @@
 //! Turns requests into the records that carry them out: pure functions of the newest metadata.
 //!
+//! `placement` chooses the nodes for new replicas, and `budget` checks their free space against a `survey` of the disks.
+//!
 //! *The returned records fit the image. An error changes nothing.*
 
+pub(crate) mod budget;
 mod capacity;
 pub mod deletion;
+pub mod mirrored;
+mod placement;
 mod queue_settings;
 mod readers;
 mod request;
 mod security;
+pub(crate) mod survey;
 mod topic_settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +33,8 @@ use dlog_view::replica_counts::target_replica_count;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-use super::disk_budget::{Budget, Disks};
-use super::mirror_commands::check_not_mirrored;
+use budget::{Budget, Disks};
+use mirrored::check_not_mirrored;
 pub use queue_settings::Author;
 pub use queue_settings::check_queue_readers;
 pub(crate) use readers::check_reader;
@@ -44,6 +50,9 @@ pub(crate) const DEFAULT_REPLICAS: usize = 3;
 
 /// Largest number of partitions that get more replicas at a time, since each new replica copies all records.
 const MAX_GROWING_PARTITIONS: usize = 50;
+
+/// A partition with its topic and its index.
+pub(crate) type Located<'a> = (&'a TopicImage, i32, &'a PartitionState);
 
 /// The basis of decisions: the metadata and the settings.
 pub struct Planner<'a> {
@@ -196,6 +205,18 @@ impl Planner<'_> {
         let longest = racks.values().map(Vec::len).max().unwrap_or(0);
         let turns = (0..longest).flat_map(|at| racks.values().filter_map(move |rack| rack.get(at)));
         turns.copied().collect()
+    }
+
+    /// The partitions of all topics.
+    pub(crate) fn partitions(&self) -> Vec<Located<'_>> {
+        let topics = self.image.topics();
+        topics
+            .flat_map(|topic| {
+                (0..)
+                    .zip(topic.partitions.iter())
+                    .map(move |(index, now)| (&**topic, index, now))
+            })
+            .collect()
     }
 
     /// The brokers that stay in the cluster, but do not serve now.

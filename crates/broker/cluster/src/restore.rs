@@ -4,24 +4,17 @@
 //! applies to it. When its node has all records, that node leads in a new epoch, and the other replicas copy from it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use dlog_backup::recovered_metadata::restoring_topic;
 use dlog_metadata::record::RESTORE_VERSION;
 use dlog_metadata::restore::Restore;
-use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
+use dlog_metadata::{MetadataRecord, TopicImage};
 use dlog_remote::{PartitionId, TopicFacts};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::moves::Changes;
 use super::plan::{NewTopic, Planner, TopicError, check_readers, replicas_at};
-use super::{Cluster, Command};
-
-/// Time for which the restores of a fenced node wait for it. Another node has to begin them again.
-const RESTORER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A change of restores.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -109,7 +102,7 @@ pub fn check_new_topic(planner: &Planner<'_>, topic: &TopicFacts) -> Result<(), 
 }
 
 /// Spreads the partitions of all topics over the nodes in turn, so that no node needs room for everything.
-fn place(planner: &Planner<'_>, lost: &[i32]) -> Vec<MetadataRecord> {
+pub(super) fn place(planner: &Planner<'_>, lost: &[i32]) -> Vec<MetadataRecord> {
     let (image, nodes) = (planner.image, planner.placeable());
     let stays =
         |node: &i32| image.broker(*node).is_some_and(|it| !it.is_leaving) && !lost.contains(node);
@@ -196,53 +189,4 @@ fn followers(
         .chain(away)
         .filter(|node| *node != leader);
     others.take(wanted.saturating_sub(1)).collect()
-}
-
-/// The controller's view of the nodes that restore partitions.
-#[derive(Default)]
-pub(super) struct Restorers {
-    fenced_since: BTreeMap<i32, Instant>,
-    /// The metadata and the lost nodes for which nothing was left to place.
-    placed_for: Option<(Arc<MetadataImage>, Vec<i32>)>,
-}
-
-impl Restorers {
-    /// Places the partitions that wait for a node.
-    pub(super) async fn place(&mut self, cluster: &Cluster, image: &Arc<MetadataImage>) {
-        if image.restores().next().is_none() {
-            *self = Self::default();
-            return;
-        }
-        let fenced = image
-            .brokers()
-            .filter(|broker| broker.life == BrokerLife::Fenced);
-        let since = |node| {
-            self.fenced_since
-                .get(&node)
-                .copied()
-                .unwrap_or_else(Instant::now)
-        };
-        let mut fenced_since = BTreeMap::new();
-        fenced_since.extend(fenced.map(|broker| (broker.node_id, since(broker.node_id))));
-        self.fenced_since = fenced_since;
-        let lost = self
-            .fenced_since
-            .iter()
-            .filter(|(_, since)| since.elapsed() >= RESTORER_TIMEOUT);
-        let lost: Vec<_> = lost.map(|(node, _)| *node).collect();
-        if self
-            .placed_for
-            .as_ref()
-            .is_some_and(|(known, of)| Arc::ptr_eq(known, image) && *of == lost)
-        {
-            return;
-        }
-        if place(&cluster.planner(image), &lost).is_empty() {
-            self.placed_for = Some((image.clone(), lost));
-        } else {
-            cluster
-                .decide(&Command::Restore(RestoreStep::Place { lost }))
-                .await;
-        }
-    }
 }

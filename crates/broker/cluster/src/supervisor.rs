@@ -22,8 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::auto_rebalance::AutoRebalance;
 use super::moves::Election;
+use super::plan::budget::NO_ROOM;
 use super::process_exit::ProcessWatcher;
-use super::restore::Restorers;
+use super::restorers::Restorers;
 use super::{Answer, Cluster, Command, PeerAnswer, address_in, disk_budget, members};
 
 /// Interval of the checks.
@@ -328,7 +329,7 @@ async fn rebalance(cluster: &Cluster, auto: &mut AutoRebalance, leads_for: Durat
             event = "rebalanced",
             "the automatic rebalance has finished: all nodes have about the same number of replicas"
         ),
-        PeerAnswer::Refused { code, message } if code == disk_budget::NO_ROOM.code() => {
+        PeerAnswer::Refused { code, message } if code == NO_ROOM.code() => {
             tracing::warn!(
                 event = "rebalance_stopped",
                 reason = message,

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dlog_broker_cluster::message::mirror::{MirrorAnswer, MirrorRequest};
-use dlog_broker_cluster::mirror_commands::{MirrorStep, PlanChange, refusal, unknown_mirror};
+use dlog_broker_cluster::mirror_commands::{MirrorStep, PlanChange, unknown_mirror};
+use dlog_broker_cluster::plan::mirrored::refusal;
 use dlog_broker_cluster::plan::{check_readers, deletion};
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_env::task::BoxFuture;

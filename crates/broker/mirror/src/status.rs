@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dlog_broker_cluster::audit::listed;
 use dlog_broker_cluster::message::mirror::Progress;
+use dlog_broker_cluster::text::listed;
 use dlog_metadata::mirror::{Mirror, Mirrored};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_security::acl::Resource;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dlog_broker_cluster::mirror_commands::{
-    MIRRORED_SETTINGS, MirrorStep, OPTIONAL_SETTINGS, SourceTopic, refusal,
-};
+use dlog_broker_cluster::mirror_commands::{MirrorStep, OPTIONAL_SETTINGS, SourceTopic};
+use dlog_broker_cluster::plan::mirrored::{MIRRORED_SETTINGS, refusal};
 use dlog_broker_coordinators::internal_topics::is_internal;
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_client::TopicInfo;

@@ -1,8 +1,9 @@
 //! Prevents partition reassignments from filling the disks of their target nodes.
 //!
-//! * `survey`: the sizes of all replicas and disks; `surveyor` asks the nodes for them.
-//! * `budget`: adds up the bytes that will arrive on each node.
-//! * `plans`: the choice of nodes, and the refusals.
+//! The planner checks the free space in `plan::budget`. This module supplies it with the sizes of all replicas and disks.
+//!
+//! * `surveyor`: asks the nodes for these sizes.
+//! * `stepwise`: the commands that begin their moves in steps.
 //! * `pauses`: tells operators why moves wait.
 //!
 //! *An unknown size or disk refuses nothing. The supervisor never waits for a survey, so a frozen node cannot delay a fencing.*
@@ -12,37 +13,23 @@
 //! always grow to a sixteenth of the remaining free space, so that a small cluster works on a nearly full disk. Rack diversity
 //! takes precedence over free space.
 
-mod budget;
 mod pauses;
-mod plans;
-mod survey;
+mod stepwise;
 mod surveyor;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dlog_metadata::MetadataRecord;
 
+use super::plan::budget::{Disks, NO_ROOM};
 use super::plan::{Planner, TopicError};
 use super::{Answer, Cluster, Command};
-pub(super) use budget::Budget;
 use pauses::Pauses;
-pub(super) use plans::NO_ROOM;
-use plans::Stepwise;
-use survey::Survey;
+use stepwise::Stepwise;
 use surveyor::Surveyor;
 pub(super) use surveyor::run;
-
-/// The knowledge of disks on which a plan is based.
-#[derive(Default)]
-pub(crate) struct Disks {
-    /// The nodes that have reported a nearly full disk.
-    nearly_full: BTreeSet<i32>,
-    /// Without a survey, plans of moves consider neither disks nor verdicts.
-    survey: Option<Arc<Survey>>,
-}
 
 /// The state that a node keeps between plans.
 #[derive(Default)]
@@ -128,14 +115,4 @@ impl RoomState {
         }
         Err(refusal)
     }
-}
-
-/// A size in a message.
-fn shown(bytes: u64) -> String {
-    let (unit, unit_bytes) = match bytes.checked_ilog2() {
-        Some(30..) => ("GiB", 1 << 30),
-        Some(20..30) => ("MiB", 1 << 20),
-        _ => ("KiB", 1_u32 << 10),
-    };
-    format!("{:.1} {unit}", bytes as f64 / f64::from(unit_bytes))
 }

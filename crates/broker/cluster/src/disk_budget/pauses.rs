@@ -7,8 +7,8 @@ use dlog_broker_node::disk_space::{FillLimit, Room};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::plans::Stepwise;
-use super::shown;
+use super::stepwise::Stepwise;
+use crate::text::shown;
 
 /// Time after its last repetition for which the status has a reason.
 const SHOWN_FOR: Duration = Duration::from_secs(5);

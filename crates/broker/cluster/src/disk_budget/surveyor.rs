@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use super::survey::{NodeFigures, Survey};
 use crate::Cluster;
+use crate::plan::survey::{NodeFigures, Survey};
 
 /// The first version of DescribeLogDirs with the size of the disk.
 const VERSION: i16 = 4;

@@ -1,7 +1,7 @@
 //! Plans on disks of 100 GiB, with partitions of 5 GiB.
 #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dlog_broker_node::disk_space::Limits;
@@ -13,9 +13,9 @@ use dlog_metadata::verdicts::{self, Sign, Stage, Verdict};
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use uuid::Uuid;
 
-use super::survey::NodeFigures;
 use super::*;
 use crate::moves::PartitionName;
+use crate::plan::survey::{NodeFigures, Survey};
 
 /// The free space of a disk without figures.
 const UNKNOWN: i64 = -1;

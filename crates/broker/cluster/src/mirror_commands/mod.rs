@@ -18,7 +18,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::moves::Changes;
+use super::plan::mirrored::refusal;
 use super::plan::{NewTopic, Planner, TopicError, check_readers};
+use super::text::listed;
 pub use alter::PlanChange;
 pub use topic_settings::OPTIONAL_SETTINGS;
 use topic_settings::{Followed, optional_settings, wanted};
@@ -105,42 +107,10 @@ pub struct SourceTopic {
     pub new_id: Uuid,
     /// The number of its partitions.
     pub partitions: i32,
-    /// Its values of the [mirrored settings](MIRRORED_SETTINGS), and of the optional ones that it sets.
+    /// Its values of the [mirrored settings](crate::plan::mirrored::MIRRORED_SETTINGS), and of the optional ones that it sets.
     pub configs: BTreeMap<String, String>,
     /// The time when the source was asked, Unix ms.
     pub seen_ms: i64,
-}
-
-/// The settings that a mirrored topic takes from its source. The first three decide which records are deleted.
-pub const MIRRORED_SETTINGS: [&str; 14] = [
-    "cleanup.policy",
-    "retention.bytes",
-    "retention.ms",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.cleanable.dirty.ratio",
-    "min.compaction.lag.ms",
-    "segment.bytes",
-    "segment.ms",
-];
-
-/// Refuses a change of a topic that belongs to a mirror.
-pub fn check_not_mirrored(image: &MetadataImage, topic: Uuid) -> Result<(), TopicError> {
-    let Some(Mirrored { mirror, .. }) = image.mirrored(topic) else {
-        return Ok(());
-    };
-    Err(refusal(format!(
-        "the topic belongs to the mirror {mirror}: make the change at its source, or run `dlog mirror cutover {mirror}`"
-    )))
-}
-
-pub fn refusal(message: impl Into<String>) -> TopicError {
-    TopicError::new(ResponseError::PolicyViolation, message)
 }
 
 pub fn unknown_mirror(name: &str) -> TopicError {
@@ -178,7 +148,7 @@ impl MirrorChange {
     /// The lines of the audit log. Only the steps that operators ask for have some.
     pub(super) fn describe(&self, image: &MetadataImage) -> Vec<String> {
         let names = |ids: &[Uuid]| {
-            super::audit::listed(
+            listed(
                 ids.iter()
                     .filter_map(|id| Some(&image.topic_by_id(*id)?.name)),
             )
@@ -193,10 +163,9 @@ impl MirrorChange {
             MirrorStep::Delete => "deleted it".to_owned(),
             MirrorStep::Pause => "paused it".to_owned(),
             MirrorStep::Resume => "resumed it".to_owned(),
-            MirrorStep::Follow(topics) => format!(
-                "added {}",
-                super::audit::listed(topics.iter().map(|it| &it.name))
-            ),
+            MirrorStep::Follow(topics) => {
+                format!("added {}", listed(topics.iter().map(|it| &it.name)))
+            }
             MirrorStep::Restart(_, topic) => format!("deleted {} to copy it again", topic.name),
             MirrorStep::Drain(_, topics) => format!("began the cut-over of {}", names(topics)),
             MirrorStep::Close(topics) => {

@@ -5,9 +5,9 @@ use dlog_metadata::configs::{ConfigError, check_topic_config};
 use dlog_metadata::{ConfigResource, MetadataRecord};
 use kafka_protocol::ResponseError;
 
+use super::mirrored::{MIRRORED_SETTINGS, check_not_mirrored, refusal};
 use super::readers::check_topic_setting;
 use super::{Planner, TopicError, changed, unknown_topic};
-use crate::mirror_commands::{MIRRORED_SETTINGS, check_not_mirrored, refusal};
 
 impl Planner<'_> {
     /// Returns the records that set (`Some`) and remove (`None`) settings of a topic, which may be new.

@@ -11,7 +11,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use dlog_broker_cluster::audit::{self, Effect, Subject, listed};
+use dlog_broker_cluster::audit::{self, Effect, Subject};
+use dlog_broker_cluster::text::listed;
 
 use super::commit_lines::commit_text;
 use crate::context::Context;

@@ -1,6 +1,6 @@
 //! Which batches are refused before they are looked at: all of a request, or those of single topics.
 
-use dlog_broker_cluster::mirror_commands::check_not_mirrored;
+use dlog_broker_cluster::plan::mirrored::check_not_mirrored;
 use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
 use dlog_broker_coordinators::internal_topics::is_closed_to;

@@ -8,13 +8,26 @@ use std::sync::Arc;
 use dlog_broker_node::disk_space::FillLimit;
 use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::verdicts;
+use kafka_protocol::ResponseError;
 
-use super::shown;
 use super::survey::Survey;
-use crate::plan::Planner;
+use super::{Planner, TopicError};
+use crate::text::shown;
 
 /// Largest number of nodes that a refusal names.
 const MAX_NAMED: usize = 5;
+
+/// The error code of a plan that does not fit. Clients do not repeat their request after it.
+pub(crate) const NO_ROOM: ResponseError = ResponseError::InvalidReplicaAssignment;
+
+/// The knowledge of disks on which a plan is based.
+#[derive(Default)]
+pub(crate) struct Disks {
+    /// The nodes that have reported a nearly full disk.
+    pub(crate) nearly_full: BTreeSet<i32>,
+    /// Without a survey, plans of moves consider neither disks nor verdicts.
+    pub(crate) survey: Option<Arc<Survey>>,
+}
 
 /// The room of one node.
 struct Account {
@@ -104,18 +117,27 @@ impl Budget {
         }
     }
 
+    /// Charges a move that an operator has named, or refuses it.
+    pub(crate) fn admit(
+        &mut self,
+        key: PartitionKey,
+        from: &[i32],
+        to: &[i32],
+    ) -> Result<(), TopicError> {
+        if let Some(figures) = self.shortage_for(key, from, to) {
+            return Err(lack_of_space("The new replicas lack disk space", &figures));
+        }
+        self.charge(key, from, to);
+        Ok(())
+    }
+
     /// The figures of the nodes that lack room for their charges, if there are any.
-    pub(super) fn shortage(&self) -> Option<String> {
+    pub(crate) fn shortage(&self) -> Option<String> {
         joined(self.overdrawn.iter().map(|node| self.figures(*node, 0)))
     }
 
     /// The figures of the nodes that lack room for one more move, if there are any.
-    pub(super) fn shortage_for(
-        &self,
-        key: PartitionKey,
-        from: &[i32],
-        to: &[i32],
-    ) -> Option<String> {
+    fn shortage_for(&self, key: PartitionKey, from: &[i32], to: &[i32]) -> Option<String> {
         let short = to
             .iter()
             .filter(|node| !from.contains(node) && !self.fits(key, **node));
@@ -152,4 +174,10 @@ impl Budget {
 fn joined(figures: impl Iterator<Item = String>) -> Option<String> {
     let named: Vec<_> = figures.take(MAX_NAMED).collect();
     (!named.is_empty()).then(|| named.join("; "))
+}
+
+/// The error of a plan that does not fit.
+pub(crate) fn lack_of_space(fact: &str, figures: &str) -> TopicError {
+    let message = format!("{fact}: {figures}; free up space, enlarge the disks or add a node");
+    TopicError::new(NO_ROOM, message)
 }

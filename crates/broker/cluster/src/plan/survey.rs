@@ -10,34 +10,34 @@ use dlog_metadata::MetadataImage;
 
 /// The figures of one node.
 #[derive(Debug, Default)]
-pub(super) struct NodeFigures {
+pub(crate) struct NodeFigures {
     /// Its disk, if that is known.
-    pub(super) room: Option<Room>,
+    pub(crate) room: Option<Room>,
     /// The bytes of its logs; `None` if it did not answer.
-    pub(super) logs: Option<BTreeMap<PartitionKey, u64>>,
+    pub(crate) logs: Option<BTreeMap<PartitionKey, u64>>,
 }
 
 /// The figures of the nodes that were asked.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// The metadata before the first request.
     image: MetadataImage,
     nodes: BTreeMap<i32, NodeFigures>,
 }
 
 impl Survey {
-    pub(super) fn new(image: MetadataImage, nodes: BTreeMap<i32, NodeFigures>) -> Self {
+    pub(crate) fn new(image: MetadataImage, nodes: BTreeMap<i32, NodeFigures>) -> Self {
         Self { image, nodes }
     }
 
     /// Whether each node that serves now was asked.
-    pub(super) fn covers(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn covers(&self, image: &MetadataImage) -> bool {
         let mut nodes = image.brokers().map(|broker| broker.node_id);
         nodes.all(|node| !image.is_active(node) || self.nodes.contains_key(&node))
     }
 
     /// The disk of a node, and the bytes of all its logs. Without an answer, the logs count as large.
-    pub(super) fn disk(&self, node: i32) -> Option<(Room, u64)> {
+    pub(crate) fn disk(&self, node: i32) -> Option<(Room, u64)> {
         let figures = self.nodes.get(&node)?;
         let logs = figures.logs.as_ref();
         let log_bytes = logs.map_or(u64::MAX, |logs| {
