@@ -20,9 +20,9 @@ use dlog_security::quota::{
 use parking_lot::Mutex;
 
 pub use account::Account;
-pub(crate) use account::OwnDebts;
 use byte_rate::ByteRate;
 pub use byte_rate::Delay;
+pub(crate) use byte_rate::OwnDebts;
 use throttled::{ClientName, ThrottledClients};
 
 /// Maximum number of buckets of one kind. Clients choose their ids, so further ones share a bucket.

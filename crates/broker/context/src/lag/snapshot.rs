@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::message::Ahead;
 use dlog_broker_node::metrics::Watched;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
-
-use super::ahead::Ahead;
 
 /// An older measurement is not shown in the console. One that waits for a hanging leader still counts.
 const MAX_AGE: Duration = Duration::from_secs(20);

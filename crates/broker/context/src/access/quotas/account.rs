@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dlog_security::bucket::Bucket;
 use dlog_security::quota::{self, QuotaEntity};
-use parking_lot::Mutex;
 
 use super::byte_rate::{ByteRate, Delay, OwnDebt};
 use super::throttled::ClientName;
@@ -17,13 +16,6 @@ use crate::state::BrokerState;
 
 /// Bytes of a client id that select its quota. Requests may have ids of 32 KiB.
 const MAX_ID_BYTES: usize = 1_000;
-
-/// The debts of one connection, by [`Traffic`]. They are allocated when it first uses a byte rate.
-#[derive(Debug, Default)]
-pub(crate) struct OwnDebts(Mutex<Option<Box<[OwnDebt; 2]>>>);
-
-// The public `Meter` has this trait. A panic leaves the debts valid.
-impl std::panic::RefUnwindSafe for OwnDebts {}
 
 /// The client of one request.
 #[derive(Clone, Copy)]

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dlog_security::bucket::{Bucket, MAX_PAUSE};
+use parking_lot::Mutex;
 
 /// The limit of the debt that connections inherit from each other, and the longest pause after a produce request.
 const MAX_SHARED_DEBT: Duration = Duration::from_secs(30);
@@ -45,6 +46,13 @@ pub(in crate::access) struct ByteRate {
 /// The bytes that one connection owes, because they exceeded the limit of the shared debt.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OwnDebt(Option<Bucket>);
+
+/// The debts of one connection, by [`Traffic`](super::Traffic). They are allocated when it first uses a byte rate.
+#[derive(Debug, Default)]
+pub(crate) struct OwnDebts(pub(super) Mutex<Option<Box<[OwnDebt; 2]>>>);
+
+// The public `Meter` has this trait. A panic leaves the debts valid.
+impl std::panic::RefUnwindSafe for OwnDebts {}
 
 /// The delays of a produce request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
