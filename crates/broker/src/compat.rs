@@ -357,9 +357,9 @@ pub mod groups {
 
 pub mod guard {
     pub use dlog_broker_node::disk_space::{
-        DiskGuard, Figures, Level, Limits, RESERVE_FILE, Refused, check_interval,
-        make_room_to_open, used_ratio,
+        DiskGuard, Figures, Level, Limits, RESERVE_FILE, Refused, make_room_to_open, used_ratio,
     };
+    pub use dlog_broker_node::state::disk_check_interval as check_interval;
 
     pub mod policy {
         pub use dlog_broker_node::disk_space::policy::{

@@ -2,8 +2,12 @@
 //!
 //! `HostState` adds the partitions and the cluster, `CoordinatorState` the coordinators, and `BrokerState` the connections. Each
 //! dereferences to the one below it, so a function takes the lowest type that provides what it needs.
+//!
+//! The methods of [`DiskGuard`] and [`ExpiryClock`] that take a [`NodeState`] are defined here. They pass on only the parts that
+//! those types need.
 
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use arc_swap::Guard;
 use dlog_coordination::Time;
@@ -16,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::BrokerConfig;
-use crate::disk_space::DiskGuard;
+use crate::disk_space::{DiskGuard, Limits, Refused};
 use crate::expiry_clock::{Bounds, ExpiryClock, Reading};
 use crate::identity::Identity;
 use crate::metrics::Metrics;
@@ -128,5 +132,48 @@ impl NodeState {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> BlockingTask<T> {
         run_blocking(&self.env.threads, work)
+    }
+}
+
+impl DiskGuard {
+    /// Admits a batch of a producer. Returns how long the producer has to wait before the next one.
+    ///
+    /// # Errors
+    /// [`Refused`] when the disk is too full.
+    pub fn admit(&self, state: &NodeState, bytes: usize) -> Result<Duration, Refused> {
+        if self.try_admit(bytes) {
+            return Ok(Duration::ZERO);
+        }
+        self.admit_slowly(&state.env, &state.config.data_dir, bytes as u64, |rose| {
+            // The upkeep thread does the rest, which may wait for the disk. If the thread has ended, that is not needed
+            // any more.
+            drop(state.upkeep.send(UpkeepWork::CheckDisk { rose }));
+        })
+    }
+
+    /// Checks the disk. Reads the settings again, creates or removes the reserve file, and tells the logs whether to
+    /// save space. Returns whether the level rose. May wait for the disk.
+    pub fn check(&self, state: &NodeState) -> bool {
+        let limits = Limits::from(&state.settings().disk);
+        self.check_with(&state.env, &state.config.data_dir, limits)
+    }
+}
+
+/// The interval at which the disk guard checks the disk by itself.
+pub fn disk_check_interval(state: &NodeState) -> Duration {
+    Duration::from_millis(state.settings().disk.dlog_disk_check_interval_ms)
+}
+
+impl ExpiryClock {
+    /// Looks for jumps, and saves the time when that is due. It waits for the disk. Returns whether the time jumped: then plans
+    /// that were made by another time are out of date.
+    pub fn check(&self, state: &NodeState) -> bool {
+        let accept_after_ms = state.settings().upkeep.dlog_clock_jump_delay_ms;
+        self.check_at(&*state.env.disk, state.clocks(), accept_after_ms)
+    }
+
+    /// Saves the time for the next start. It waits for the disk.
+    pub fn close(&self, state: &NodeState) {
+        self.close_at(&*state.env.disk, || state.clocks());
     }
 }

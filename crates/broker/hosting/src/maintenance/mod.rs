@@ -9,9 +9,10 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dlog_broker_node::disk_space::{self, Level};
+use dlog_broker_node::disk_space::Level;
 use dlog_broker_node::partitions::{Partition, PeriodicTask};
 use dlog_broker_node::state::UpkeepWork;
+use dlog_broker_node::state::disk_check_interval;
 use dlog_env::task::boxed;
 use dlog_storage::{Log, StorageError, Threads};
 use tokio::time::Instant;
@@ -169,7 +170,7 @@ fn do_due_work(state: &Weak<HostState>, work: Option<&UpkeepWork>, due: &mut Tim
     // The disk is also checked between other work, of which there may be much.
     if due.look <= Instant::now() {
         check_disk(&state, due, false);
-        due.look = Instant::now() + disk_space::check_interval(&state);
+        due.look = Instant::now() + disk_check_interval(&state);
     }
     if due.retention <= Instant::now() {
         apply_retention(&state);

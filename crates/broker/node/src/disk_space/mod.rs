@@ -3,7 +3,7 @@
 //! [`policy`] decides. This module asks the file system, informs the logs, holds the reserve file, and reports the
 //! state in logs and metrics. Producers pass [`DiskGuard::admit`] before each append. Requests that free space
 //! (deleting topics and records), retention, and the server's own writes (metadata, offsets, transactions) do not: the
-//! reserve is there for them.
+//! reserve is there for them. The methods that take a `NodeState` are defined in `state`.
 //!
 //! Invariants: while there is much free space, an append costs one atomic subtraction; the file system is asked again
 //! before an eighth of the free space is written; without a response of the file system nothing is refused.
@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dlog_metadata::configs::broker::DiskValues;
+use dlog_storage::LogEnv;
 use dlog_storage::disk::{Disk, OpenMode, Space};
 use parking_lot::Mutex;
 
-use crate::state::{NodeState, UpkeepWork};
 pub use free_space::FillLimit;
 pub use free_space::Room;
 use policy::{Admission, ReserveFile};
@@ -90,17 +90,6 @@ impl DiskGuard {
         }
     }
 
-    /// Admits a batch of a producer. Returns how long the producer has to wait before the next one.
-    ///
-    /// # Errors
-    /// [`Refused`] when the disk is too full.
-    pub fn admit(&self, state: &NodeState, bytes: usize) -> Result<Duration, Refused> {
-        if self.try_admit(bytes) {
-            return Ok(Duration::ZERO);
-        }
-        self.admit_slowly(state, bytes as u64)
-    }
-
     /// Admits bytes if that needs no look at the file system. `false` is no refusal.
     pub fn try_admit(&self, bytes: usize) -> bool {
         let wanted = i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -108,19 +97,23 @@ impl DiskGuard {
             && self.allowance.fetch_sub(wanted, Ordering::Relaxed) >= wanted
     }
 
-    fn admit_slowly(&self, state: &NodeState, bytes: u64) -> Result<Duration, Refused> {
-        let Some(space) = self.read_space(&*state.env.disk, &state.config.data_dir) else {
+    /// Admits bytes after reading the free space. If the level changes, `level_changed` is told whether it rose.
+    pub(crate) fn admit_slowly(
+        &self,
+        env: &LogEnv,
+        dir: &Path,
+        bytes: u64,
+        level_changed: impl FnOnce(bool),
+    ) -> Result<Duration, Refused> {
+        let Some(space) = self.read_space(&*env.disk, dir) else {
             return Ok(Duration::ZERO);
         };
         let mut admission = self.admission.lock();
         let before = admission.level();
         if self.update_space(&mut admission, space) {
-            let rose = admission.level() > before;
-            // The upkeep thread does the rest, which may wait for the disk. If the thread has ended, that is not needed
-            // any more.
-            drop(state.upkeep.send(UpkeepWork::CheckDisk { rose }));
+            level_changed(admission.level() > before);
         }
-        match admission.admit(state.now_ms(), bytes) {
+        match admission.admit((env.clock)(), bytes) {
             Ok(wait_ms) => {
                 if let Some(room) = self.room.lock().as_mut() {
                     room.free_bytes = room.free_bytes.saturating_sub(bytes);
@@ -137,12 +130,9 @@ impl DiskGuard {
         }
     }
 
-    /// Checks the disk. Reads the settings again, creates or removes the reserve file, and tells the logs whether to
-    /// save space. Returns whether the level rose. May wait for the disk.
-    pub fn check(&self, state: &NodeState) -> bool {
-        let disk = &*state.env.disk;
-        let dir = &state.config.data_dir;
-        let limits = Limits::from(&state.settings().disk);
+    /// As [`DiskGuard::check`], with the given limits.
+    pub(crate) fn check_with(&self, env: &LogEnv, dir: &Path, limits: Limits) -> bool {
+        let disk = &*env.disk;
         let before = self.level();
         self.admission.lock().set_limits(limits);
         let Some(space) = self.read_space(disk, dir) else {
@@ -157,7 +147,7 @@ impl DiskGuard {
         }
         let level = self.level();
         // Logs write zeros ahead of appends only while there is enough space.
-        let shared = &state.env.shared;
+        let shared = &env.shared;
         let saves_space = level.needs_space();
         shared.saves_space.store(saves_space, Ordering::Relaxed);
         level > before
@@ -250,11 +240,6 @@ fn log_level_change(before: Level, level: Level, space: Space, limits: &Limits) 
             "the disk has more free space"
         );
     }
-}
-
-/// The interval at which the guard checks the disk by itself.
-pub fn check_interval(state: &NodeState) -> Duration {
-    Duration::from_millis(state.settings().disk.dlog_disk_check_interval_ms)
 }
 
 /// Removes the reserve file before anything is opened, if the disk is too full for that.

@@ -2,8 +2,8 @@
 //! transactional ids.
 //!
 //! It ignores a jump of the wall clock until that has lasted for `dlog.clock.jump.delay.ms`, so that a wrong time
-//! deletes nothing. [`rule`] decides; this module reads the clocks, reports jumps, and saves the time in the data
-//! folder, where the next start compares it with the wall clock.
+//! deletes nothing. [`rule`] decides; this module reports jumps, and saves the time in the data directory, where the next start
+//! compares it with the wall clock. The methods that take a `NodeState` are defined in `state`.
 //!
 //! Invariants: data that is old enough to be deleted by this clock is old enough by the wall clock, too; reading the clock
 //! takes no lock; only the upkeep thread and the shutdown write the file.
@@ -17,7 +17,6 @@ use dlog_metadata::configs::split_list;
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
 
-use crate::state::NodeState;
 pub use rule::{Bounds, Reading};
 use rule::{Change, Saved, Step, TrustedTime};
 
@@ -67,11 +66,8 @@ impl ExpiryClock {
         rule::bounds(self.origin_ms.load(Ordering::Relaxed), now)
     }
 
-    /// Looks for jumps, and saves the time when that is due. It waits for the disk. Returns whether the time jumped: then plans
-    /// that were made by another time are out of date.
-    pub fn check(&self, state: &NodeState) -> bool {
-        let accept_after_ms = state.settings().upkeep.dlog_clock_jump_delay_ms;
-        let now = state.clocks();
+    /// As [`ExpiryClock::check`]. A jump is accepted when it has lasted for `accept_after_ms`.
+    pub(crate) fn check_at(&self, disk: &dyn Disk, now: Reading, accept_after_ms: i64) -> bool {
         let mut time = self.time.lock();
         let change = time.trusted.observe(now, accept_after_ms);
         self.origin_ms
@@ -83,14 +79,14 @@ impl ExpiryClock {
             .saved_ms
             .is_none_or(|saved_ms| now.monotonic_ms - saved_ms >= SAVE_INTERVAL_MS);
         if is_due || change.is_some() {
-            self.save(&mut time, &*state.env.disk, now);
+            self.save(&mut time, disk, now);
         }
         change.is_some()
     }
 
-    /// Saves the time for the next start. It waits for the disk.
-    pub fn close(&self, state: &NodeState) {
-        self.save(&mut self.time.lock(), &*state.env.disk, state.clocks());
+    /// As [`ExpiryClock::close`]. `clocks` is called while the time is locked.
+    pub(crate) fn close_at(&self, disk: &dyn Disk, clocks: impl FnOnce() -> Reading) {
+        self.save(&mut self.time.lock(), disk, clocks());
     }
 
     fn save(&self, time: &mut ObservedTime, disk: &dyn Disk, now: Reading) {
