@@ -10,8 +10,10 @@ use dlog_remote::{Manifest, SegmentIndex, SegmentName};
 use kafka_protocol::ResponseError;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Loaded;
 use super::block::Block;
+
+/// A value that is in memory, is being downloaded, or cannot be read.
+pub(super) type Loaded<T> = Poll<Result<T, ResponseError>>;
 
 /// Time after which the reader of a value has probably gone, in ms. The value may then make room for others.
 const IDLE_MS: i64 = 3_000;

@@ -17,8 +17,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::block::Block;
-use super::cache::{Key, Part, Urgency, Value};
-use super::{Loaded, Reader, Source};
+use super::cache::{Key, Loaded, Part, Urgency, Value};
+use super::{Reader, Source};
 use crate::led::Led;
 
 /// An index takes about so many times the size of its compressed footer.

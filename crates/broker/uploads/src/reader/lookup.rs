@@ -11,8 +11,8 @@ use dlog_storage::record::{Batch, RecordError};
 use kafka_protocol::ResponseError;
 
 use super::block::Block;
-use super::cache::Urgency;
-use super::{Loaded, Source, segment_at};
+use super::cache::{Loaded, Urgency};
+use super::{Source, segment_at};
 use crate::Remote;
 
 /// Time limit for one download of a lookup. Clients ask again after the error.

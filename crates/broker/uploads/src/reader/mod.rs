@@ -3,6 +3,7 @@
 //! A read never waits. It returns records that are in memory, or starts their download, whose end wakes the fetches of the partition.
 //! *A download outlives its request*: otherwise a client with a short wait would never get records.
 //!
+//! * `state`: the state that all reads of a session share.
 //! * `cache`: the blocks, indexes and manifests in memory, within one budget; `window`: how much is downloaded ahead.
 //! * `load`: the downloads; `block`: checked batches, and the slices of them.
 //! * `lookup`: finds offloaded records by time. `route`: chooses between the disk and the store.
@@ -12,33 +13,25 @@ mod cache;
 mod load;
 mod lookup;
 mod route;
+mod state;
 mod window;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::task::{Poll, ready};
 
-use dlog_backup::Archive;
-use dlog_broker_node::NodeState;
-use dlog_broker_node::metrics::LatencyHistogram;
 use dlog_broker_node::partitions::Partition;
 use dlog_remote::{Manifest, Released};
 use dlog_storage::{AbortedTransaction, Committed};
 use kafka_protocol::ResponseError;
-use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use self::block::Block;
-use self::cache::{Cache, Urgency};
+use self::cache::{Loaded, Urgency};
 pub use self::route::{RecordRead, read_records};
+pub(crate) use self::state::Reader;
 use self::window::Window;
 use super::Remote;
 use super::led::Led;
-use super::pace::Pace;
-
-/// A value that is in memory, is being downloaded, or cannot be read.
-type Loaded<T> = Poll<Result<T, ResponseError>>;
 
 /// A client's request for the records of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -59,23 +52,6 @@ enum OffloadedRead {
     Local(i64),
 }
 
-/// The reader of a node.
-pub(crate) struct Reader {
-    node: Arc<NodeState>,
-    archive: Archive,
-    budget_bytes: u32,
-    /// One permit for each byte of the budget. A block keeps its permits until its last slice is sent.
-    room: Arc<Semaphore>,
-    /// Downloads that need room queue here.
-    turns: tokio::sync::Mutex<()>,
-    cache: Mutex<Cache>,
-    pace: Pace,
-    /// The times of the downloads.
-    pub(crate) latency: LatencyHistogram,
-    /// Number of downloads that failed.
-    pub(crate) errors: AtomicU64,
-}
-
 /// A led partition with offloaded records.
 struct Source<'a> {
     reader: Arc<Reader>,
@@ -84,32 +60,6 @@ struct Source<'a> {
     led: Option<Arc<Led>>,
     /// The offloaded offsets.
     offsets: Range<i64>,
-}
-
-impl Reader {
-    pub(super) fn new(node: Arc<NodeState>, archive: Archive, budget_bytes: u32) -> Self {
-        Self {
-            node,
-            archive,
-            budget_bytes,
-            room: Arc::new(Semaphore::new(budget_bytes as usize)),
-            turns: tokio::sync::Mutex::default(),
-            cache: Mutex::default(),
-            pace: Pace::default(),
-            latency: LatencyHistogram::default(),
-            errors: AtomicU64::new(0),
-        }
-    }
-
-    /// Lets the next reads try again at once, after a repair.
-    pub(super) fn forget_failures(&self) {
-        self.cache.lock().forget_failures();
-    }
-
-    /// The part of the budget that is in use.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        self.budget_bytes as usize - self.room.available_permits()
-    }
 }
 
 impl Remote {
