@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use dlog_broker_context::Context;
 use dlog_broker_context::reply::Outcome;
+use dlog_broker_coordinators::coordinator::end_marker;
 use dlog_broker_coordinators::groups::OFFSETS_TOPIC;
-use dlog_broker_coordinators::transactions::{end_marker, through_groups};
+use dlog_broker_coordinators::transactions::through_groups;
 use dlog_broker_node::error::storage_error_code;
 use dlog_broker_node::partitions::{Partition, append_marker};
 use dlog_coordination::{PersistError, Producer, TransactionMarker};

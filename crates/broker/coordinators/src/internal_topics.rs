@@ -7,14 +7,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::{NewTopic, TopicError};
 use dlog_metadata::ConfigResource;
 use dlog_security::{AccessMode, Principal};
 use kafka_protocol::ResponseError;
 
-use crate::coordinator::{CoordinatorState, Kind};
+use crate::coordinator::Kind;
 use crate::groups::GroupKind;
 use crate::share::store::ShareStateKind;
-use crate::topics::{NewTopic, TopicError};
+use crate::state::CoordinatorState;
 use crate::transactions::TransactionKind;
 
 /// The topics of all coordinators.

@@ -18,7 +18,8 @@ pub mod groups;
 pub mod internal_topics;
 pub mod producer_ids;
 pub mod share;
+mod state;
 pub mod topics;
 pub mod transactions;
 
-pub use coordinator::CoordinatorState;
+pub use state::CoordinatorState;

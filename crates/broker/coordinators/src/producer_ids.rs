@@ -2,11 +2,10 @@
 
 use std::ops::Range;
 
+use dlog_broker_cluster::plan::TopicError;
 use dlog_broker_cluster::{Answer, Cluster, Command};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
-
-use crate::topics::TopicError;
 
 /// The block that ids are handed out from. Ids of a block that a crash leaves unused stay unused.
 #[derive(Debug)]

@@ -16,8 +16,8 @@ use dlog_metadata::{ConfigResource, MetadataImage, TopicImage};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-use crate::coordinator::CoordinatorState;
 use crate::internal_topics;
+use crate::state::CoordinatorState;
 pub use dlog_broker_cluster::plan::{NewTopic, TopicError, check_name};
 
 /// Characters of a setting's new value that are logged.

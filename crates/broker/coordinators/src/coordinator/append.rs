@@ -2,11 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use dlog_broker_node::partitions::Partition;
-use dlog_coordination::{LogEntry, PersistError, Producer, Record};
+use dlog_coordination::{LogEntry, PersistError, Producer, Record, TransactionMarker};
 use dlog_storage::record::{BatchBuilder, NO_SEQUENCE, RecordError};
-use dlog_storage::{AppendMode, CommittedAppend, Log, StorageError};
-
-use crate::transactions::end_marker;
+use dlog_storage::{AppendMode, CommittedAppend, EndMarker, Log, StorageError};
 
 /// Size of a batch at which further tombstones begin a new one.
 const MAX_BATCH_BYTES: u64 = 16 << 20;
@@ -209,5 +207,17 @@ mod tests {
             assert_eq!(found, expected, "{capacity_bytes} bytes");
         }
         assert!((1..40).contains(&refused), "both happen: {refused}");
+    }
+}
+
+/// The marker as the log takes it.
+pub fn end_marker(marker: &TransactionMarker, now_ms: i64) -> EndMarker {
+    EndMarker {
+        producer_id: marker.producer.id,
+        producer_epoch: marker.producer.epoch,
+        committed: marker.committed,
+        coordinator_epoch: marker.coordinator_epoch,
+        timestamp_ms: now_ms,
+        strict_epoch: marker.strict_epoch,
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Kind, Shard, load, time};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// How long a request waits for a coordinator that is loading, before the client has to retry. A small topic is loaded within
 /// this time.
@@ -212,7 +212,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     /// Begins or ends the shard of a partition after the leader or its epoch may have changed.
-    pub(super) fn partition_changed(
+    pub(crate) fn partition_changed(
         &self,
         state: &Arc<CoordinatorState>,
         partition: &Arc<Partition>,

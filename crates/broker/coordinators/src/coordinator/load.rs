@@ -11,7 +11,7 @@ use dlog_storage::record::{Batch, RecordError};
 use dlog_storage::{Log, ReadLimit, StorageError};
 
 use super::{Inner, Kind, Shard};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Pause before loading is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

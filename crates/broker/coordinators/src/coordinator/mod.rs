@@ -18,7 +18,6 @@
 mod append;
 mod coordinators;
 mod load;
-mod state;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -27,9 +26,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_node::partitions::Partition;
 use dlog_coordination::{Action, LogEntry, PersistError, StateMachine, Time, Token, WriteId};
-use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_metadata::MetadataImage;
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -37,13 +37,10 @@ use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::groups::GroupKind;
-use crate::share::store::ShareStateKind;
-use crate::topics::NewTopic;
-use crate::transactions::TransactionKind;
+use crate::state::CoordinatorState;
+pub use append::end_marker;
 pub use coordinators::{Coordinators, Place};
 pub use load::Stored;
-pub use state::CoordinatorState;
 
 /// How long clients wait for a write of a coordinator, as in Kafka (`offsets.commit.timeout.ms`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,34 +96,6 @@ pub trait Kind: Sized + Send + Sync + 'static {
 type Reply<K> = <<K as Kind>::Machine as StateMachine>::Reply;
 type Effect<K> = <<K as Kind>::Machine as StateMachine>::Effect;
 type Work<K> = <<K as Kind>::Machine as StateMachine>::Work;
-
-/// Has the coordinators follow a partition that was opened here, or whose leader or epoch has changed. A repeated call changes
-/// nothing. The caller may hold the lock of the topic's name.
-pub(crate) fn partition_changed(state: &Arc<CoordinatorState>, partition: &Arc<Partition>) {
-    match &*partition.topic {
-        GroupKind::TOPIC => state.groups.partition_changed(state, partition),
-        TransactionKind::TOPIC => state.transactions.partition_changed(state, partition),
-        ShareStateKind::TOPIC => state.share_states.partition_changed(state, partition),
-        _ => state.share.leader_changed(partition),
-    }
-}
-
-/// Removes the state that coordinators on this node keep for a deleted topic, whether or not this node had any of its partitions.
-pub(crate) fn topic_deleted(
-    state: &Arc<CoordinatorState>,
-    image: &MetadataImage,
-    topic: &TopicImage,
-) {
-    for shard in state.share_states.here() {
-        shard.step(state, |states, _, out| {
-            states.topics_deleted(|id| id == topic.id, out);
-        });
-    }
-    state.share.forget_topic(topic.id);
-    if state.forgotten_topics.is_first(image, topic.id) {
-        crate::groups::forget_topic(state, &topic.name);
-    }
-}
 
 /// The coordinator of one partition of the topic, in one leader epoch.
 pub struct Shard<K: Kind> {

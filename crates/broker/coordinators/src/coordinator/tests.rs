@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_hosting::HostState;
 use dlog_broker_node::config::BrokerConfig;
 use dlog_broker_node::partitions::Brokers;
@@ -16,9 +17,8 @@ use dlog_storage::Log;
 use tokio::sync::oneshot::Receiver;
 use uuid::Uuid;
 
-use super::CoordinatorState;
 use crate::groups::Shard;
-use crate::topics::NewTopic;
+use crate::state::{CoordinatorState, partition_changed};
 
 const GROUP: &str = "group";
 
@@ -140,7 +140,7 @@ async fn a_partition_that_moves_away_takes_its_coordinator_along() {
     let server = Server::start().await;
     let shard = server.shard().await;
     server.partition.leave(&server.state.journal);
-    super::partition_changed(server.state(), &server.partition);
+    partition_changed(server.state(), &server.partition);
     assert!(server.state().groups.here().is_empty(), "it is over");
     assert_eq!(committed(&shard), Err(GroupError::NotCoordinator));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dlog_coordination::StateMachine;
 
 use super::Kind;
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Maximum pause between two checks of the coordinators, in ms, even if none has a deadline.
 const MAX_SLEEP_MS: i64 = 600_000;

@@ -6,6 +6,7 @@ mod topics;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_node::partitions::Partition;
 use dlog_groups::{
     Applied, Assignor, ConsumerConfig, ConsumerLimits, ConsumerSettings, GroupConfig,
@@ -15,9 +16,8 @@ use dlog_groups::{
 use dlog_metadata::configs::broker::StreamsLimitValues;
 use dlog_metadata::configs::group::{GroupSettings, StreamsValues};
 
-use crate::coordinator::CoordinatorState;
 use crate::coordinator::{self, Coordinators, Kind, Stored};
-use crate::topics::NewTopic;
+use crate::state::CoordinatorState;
 pub use forgotten::ForgottenTopics;
 
 /// Name of the topic that groups are kept in.

@@ -12,7 +12,7 @@ use dlog_storage::{Log, SliceBytes};
 use super::read::{ReadBatches, ReadLimits, span_of};
 use super::workers::{Allowance, FetchLimit, Permission};
 use super::{SharePart, ShareRefusal};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Maximum number of consecutive reads that find only finished records, before other tasks get their turn.
 const MAX_TRIES: usize = 32;

@@ -12,7 +12,7 @@ use kafka_protocol::ResponseError;
 use super::decode::Chunk;
 use super::memory::PartMemory;
 use super::{AcquiredRecords, RecordRequest, SharePart, ShareRefusal};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The most bytes that a record takes in an answer besides its key, value and headers, if it shares its batch.
 const RECORD_OVERHEAD_BYTES: usize = 21;

@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::store::{Change, STATE_TOPIC};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Waits for the answer of `node` while it coordinates `key`.
 async fn answer_of<T>(

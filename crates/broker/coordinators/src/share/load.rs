@@ -15,7 +15,7 @@ use super::partition::Now;
 use super::read::{ReadBatches, ReadLimits};
 use super::settings::QueueSettings;
 use super::{SharePart, ShareRefusal};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Size of one read of a scan.
 const READ_BYTES: usize = 1 << 20;

@@ -54,7 +54,7 @@ use self::other_leaders::OtherLeaders;
 use self::settings::QueueSettings;
 use self::status::QueueCounters;
 use self::workers::{Holdings, Workers};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 pub use acquire_batches::{AcquireResult, AcquiredRecords, RecordRequest};
 pub use coordinator_client::delivered;
 use dead_letters::LetterWriters;

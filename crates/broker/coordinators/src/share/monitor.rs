@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 
 use super::store::STATE_TOPIC;
 use super::{Loaded, setup};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

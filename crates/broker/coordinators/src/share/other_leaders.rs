@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{SharePart, TopicPartition};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The time for which a response is used.
 pub const RESPONSE_LIFETIME: Duration = Duration::from_millis(250);

@@ -28,7 +28,7 @@ use super::settings::QueueSettings;
 use super::store::Change;
 use super::workers::{Holdings, WorkerRules};
 use super::{ShareRefusal, TopicPartition, persister};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// A share-partition that members fetch from.
 pub struct SharePart {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::coordinator_client;
 use super::store::{self, Change};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// How long a write is retried while there is no share coordinator, for example while another node takes over.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use dlog_groups::{GroupType, TopicIdPartition};
 use dlog_share::StateError;
 
 use super::{persister, setup};
-use crate::coordinator::CoordinatorState;
 use crate::groups::{Shard, show_topics};
+use crate::state::CoordinatorState;
 
 /// The state epoch of a share-partition without a state. Each state that a group initializes meanwhile fences it.
 const NO_STATE_EPOCH: i32 = 0;

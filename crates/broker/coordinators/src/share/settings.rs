@@ -9,7 +9,7 @@ use dlog_metadata::configs::group::{GroupSettings, GroupValues};
 use dlog_metadata::image::Configs;
 use dlog_share::{Reading, Rules, ShareLimits};
 
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The destination of a group's dead letters.
 #[derive(Clone, Debug)]

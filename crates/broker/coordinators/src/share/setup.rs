@@ -9,8 +9,8 @@ use futures_util::stream::{self, StreamExt};
 use uuid::Uuid;
 
 use super::persister;
-use crate::coordinator::CoordinatorState;
 use crate::groups::Shard;
+use crate::state::CoordinatorState;
 
 /// Number of share-partitions that are initialized at the same time. Each waits for a disk, perhaps on another node.
 const MAX_CONCURRENT: usize = 32;

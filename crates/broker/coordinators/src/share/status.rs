@@ -12,7 +12,7 @@ use super::dead_letters::{Original, Originals};
 use super::partition::Now;
 use super::settings::QueueSettings;
 use super::{ShareGroups, SharePart, warnings};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The most keys that one call of [`ShareGroups::statuses`] reads from the log.
 const MAX_KEYS: usize = 8;

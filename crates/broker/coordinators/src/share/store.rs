@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_node::partitions::Partition;
 use dlog_share::{
     Applied, PartitionState, Reply, ShareKey, StateConfig, StateCoordinator, StateError,
@@ -11,9 +12,8 @@ use dlog_share::{
 use dlog_storage::StorageError;
 use tokio::sync::oneshot::Receiver;
 
-use crate::coordinator::CoordinatorState;
 use crate::coordinator::{self, Coordinators, Kind, Stored};
-use crate::topics::NewTopic;
+use crate::state::CoordinatorState;
 
 /// Name of the topic that the state is kept in.
 pub const STATE_TOPIC: &str = "__share_group_state";

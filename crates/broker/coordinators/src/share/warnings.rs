@@ -7,7 +7,7 @@ use dlog_metadata::configs::broker::DeadLetterValues;
 use dlog_metadata::configs::topic::{TopicValues, takes_dead_letters};
 
 use super::settings::QueueSettings;
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]

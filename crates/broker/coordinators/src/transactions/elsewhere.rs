@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::STATE_TOPIC;
 use super::partitions::{Membership, retry_limits};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The version that brokers send.
 const VERSION: i16 = 5;

@@ -16,7 +16,7 @@ use dlog_coordination::{PersistError, TransactionMarker};
 use dlog_groups::Reply;
 use dlog_metadata::MetadataImage;
 use dlog_protocol::newer;
-use dlog_storage::{CommittedAppend, EndMarker, StorageError};
+use dlog_storage::{CommittedAppend, StorageError};
 use dlog_transactions::{MarkerOutcome, Markers, TopicPartition, TransactionVersion};
 use futures_util::stream::{FuturesUnordered, StreamExt, select};
 use kafka_protocol::ResponseError;
@@ -27,8 +27,9 @@ use kafka_protocol::messages::{ProducerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::Shard;
-use crate::coordinator::CoordinatorState;
+use crate::coordinator::end_marker;
 use crate::groups::OFFSETS_TOPIC;
+use crate::state::CoordinatorState;
 
 /// Number of markers that are written before other tasks get their turn.
 const MARKERS_PER_TURN: usize = 64;
@@ -54,18 +55,6 @@ enum Leader {
     Missing,
     /// The partition no longer exists, so it needs no marker.
     NotNeeded,
-}
-
-/// The marker as the log takes it.
-pub fn end_marker(marker: &TransactionMarker, now_ms: i64) -> EndMarker {
-    EndMarker {
-        producer_id: marker.producer.id,
-        producer_epoch: marker.producer.epoch,
-        committed: marker.committed,
-        coordinator_epoch: marker.coordinator_epoch,
-        timestamp_ms: now_ms,
-        strict_epoch: marker.strict_epoch,
-    }
 }
 
 /// Writes the markers of a transaction and reports the outcome of each.

@@ -14,6 +14,7 @@ mod partitions;
 
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_node::partitions::Partition;
 use dlog_env::task::boxed;
 use dlog_transactions::{
@@ -22,10 +23,8 @@ use dlog_transactions::{
 };
 use tokio::sync::Notify;
 
-use crate::coordinator::CoordinatorState;
 use crate::coordinator::{self, Coordinators, Kind, Stored};
-use crate::topics::NewTopic;
-pub use markers::end_marker;
+use crate::state::CoordinatorState;
 pub use markers::through_groups;
 pub use partitions::add_once;
 pub use partitions::verify;

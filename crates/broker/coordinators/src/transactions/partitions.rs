@@ -15,7 +15,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::{Shard, elsewhere, is_final};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// How partitions become part of a transaction, by the version of the client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

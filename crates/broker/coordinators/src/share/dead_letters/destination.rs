@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_cluster::waiting::leads;
 use dlog_client::{ClientError, Connection, explain_code};
 use dlog_env::Net;
@@ -17,8 +18,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use uuid::Uuid;
 
 use super::round::Entry;
-use crate::coordinator::CoordinatorState;
-use crate::topics::NewTopic;
+use crate::state::CoordinatorState;
 
 /// The client id of the letters for a partition of this node.
 const CLIENT_ID: &str = "dlog-dead-letters";

@@ -4,6 +4,7 @@
 //! itself a dead letter, the header `__dlq.errors.path` lists the topics that it has passed through.
 
 use bytes::Bytes;
+use dlog_broker_cluster::plan::check_name;
 use dlog_share::Cause;
 use dlog_storage::record::{BatchBuilder, Header, Record, RecordError};
 
@@ -141,7 +142,7 @@ pub(super) fn path_of(letter: &Record) -> Vec<String> {
         .into_iter()
         .filter_map(value)
         .flat_map(|it| it.split(','));
-    let topics = topics.filter(|topic| crate::topics::check_name(topic).is_ok());
+    let topics = topics.filter(|topic| check_name(topic).is_ok());
     topics
         .take(MAX_PATH_TOPICS + 1)
         .map(str::to_owned)

@@ -33,7 +33,7 @@ pub(super) use self::reasons::RejectReasons;
 pub use self::resume::resume_here;
 use self::round::Entry;
 use super::SharePart;
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The first and the longest pause after a failed attempt.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));

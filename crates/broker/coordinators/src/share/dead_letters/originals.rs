@@ -4,9 +4,9 @@ use std::iter::Peekable;
 
 use dlog_storage::record::{Record, Records};
 
-use crate::coordinator::CoordinatorState;
 use crate::share::read::{ReadLimits, read};
 use crate::share::{SharePart, ShareRefusal, decode};
+use crate::state::CoordinatorState;
 
 /// The content of the log at an offset. The numbers are the last offsets with the same content.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use dlog_metadata::configs::group::queue::{AUTHOR, named_target};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// Pause between two searches for letters, and the time limit of a reminder.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -9,9 +9,9 @@ use dlog_share::{Cause, Letters, Reading};
 
 use super::letter::{Failure, Letter, is_cycle, path_of};
 use super::originals::{Original, Originals};
-use crate::coordinator::CoordinatorState;
 use crate::share::SharePart;
 use crate::share::settings::{DeadLetterTarget, QueueSettings};
+use crate::state::CoordinatorState;
 
 /// The most letters in one request.
 const MAX_LETTERS: usize = 1_000;

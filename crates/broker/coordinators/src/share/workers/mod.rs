@@ -23,7 +23,7 @@ use self::isolation::{Facts, Isolation};
 pub(crate) use self::pace::FetchLimit;
 use self::pace::Pace;
 use super::SharePart;
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The members that have a session on this node, or that another node has reserved.
 #[derive(Default)]

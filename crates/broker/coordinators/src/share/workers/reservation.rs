@@ -12,7 +12,7 @@ use dlog_share::SessionKey;
 use dlog_storage::planted::{Fault, is_planted};
 
 use super::{Holdings, Worker};
-use crate::coordinator::CoordinatorState;
+use crate::state::CoordinatorState;
 
 /// The interval of requests while the worker still holds records of other nodes.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! The state of this node with its coordinators.
+//! The state of this node with its coordinators. It passes changes of partitions and topics to each kind of coordinator.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -8,11 +8,12 @@ use dlog_broker_hosting::state::PartitionObserver;
 use dlog_broker_node::partitions::Partition;
 use dlog_metadata::{MetadataImage, TopicImage};
 
-use crate::groups::{ForgottenTopics, Groups};
+use crate::coordinator::Kind;
+use crate::groups::{self, ForgottenTopics, GroupKind, Groups};
 use crate::producer_ids::ProducerIds;
 use crate::share::ShareGroups;
-use crate::share::store::ShareStates;
-use crate::transactions::Transactions;
+use crate::share::store::{ShareStateKind, ShareStates};
+use crate::transactions::{TransactionKind, Transactions};
 
 /// The state of this node with its coordinators.
 pub struct CoordinatorState {
@@ -68,13 +69,37 @@ impl CoordinatorState {
 impl PartitionObserver for Observer {
     fn partition_changed(&self, partition: &Arc<Partition>) {
         if let Some(state) = self.0.upgrade() {
-            super::partition_changed(&state, partition);
+            partition_changed(&state, partition);
         }
     }
 
     fn topic_deleted(&self, image: &MetadataImage, topic: &TopicImage) {
         if let Some(state) = self.0.upgrade() {
-            super::topic_deleted(&state, image, topic);
+            topic_deleted(&state, image, topic);
         }
+    }
+}
+
+/// Has the coordinators follow a partition that was opened here, or whose leader or epoch has changed. A repeated call changes
+/// nothing. The caller may hold the lock of the topic's name.
+pub(crate) fn partition_changed(state: &Arc<CoordinatorState>, partition: &Arc<Partition>) {
+    match &*partition.topic {
+        GroupKind::TOPIC => state.groups.partition_changed(state, partition),
+        TransactionKind::TOPIC => state.transactions.partition_changed(state, partition),
+        ShareStateKind::TOPIC => state.share_states.partition_changed(state, partition),
+        _ => state.share.leader_changed(partition),
+    }
+}
+
+/// Removes the state that coordinators on this node keep for a deleted topic, whether or not this node had any of its partitions.
+fn topic_deleted(state: &Arc<CoordinatorState>, image: &MetadataImage, topic: &TopicImage) {
+    for shard in state.share_states.here() {
+        shard.step(state, |states, _, out| {
+            states.topics_deleted(|id| id == topic.id, out);
+        });
+    }
+    state.share.forget_topic(topic.id);
+    if state.forgotten_topics.is_first(image, topic.id) {
+        groups::forget_topic(state, &topic.name);
     }
 }
