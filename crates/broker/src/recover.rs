@@ -17,35 +17,21 @@ use dlog_broker_node::config::BrokerConfig;
 use dlog_broker_node::error::{BrokerError, Result};
 use dlog_env::Env;
 use dlog_metadata::configs::broker::BrokerValues;
-use dlog_storage::disk::{self, DirLock, Disk};
+use dlog_storage::disk::{self, DirLock};
 use dlog_storage::lock_dir;
-use serde::{Deserialize, Serialize};
 // The paths of version 0.1.
 #[doc(hidden)]
 pub use crate::force_quorum::{Recovered, force_quorum as recover, peers};
 use dlog_broker_node::identity::{self, Identity};
 
-use crate::startup;
-
-/// Name of the file in the data folder.
-const FILE: &str = "recovery";
+pub use crate::startup::recovery_file::Begun;
+use crate::startup::{self, recovery_file};
 
 /// Entries that an empty data folder may have.
 const NO_DATA: [&str; 4] = [".lock", ".reserve", "lost+found", "recovery.tmp"];
 
 /// Pause before [`is_cluster_lost`] asks the other nodes again.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The content of the file `recovery`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Begun {
-    /// The URL of the store.
-    pub url: String,
-    /// The id of the lost cluster.
-    pub old_cluster: String,
-    /// The id of the new one.
-    pub new_cluster: String,
-}
 
 /// A locked data folder that is empty, or has the work of an earlier recovery.
 pub struct RecoveryFolder {
@@ -64,35 +50,6 @@ fn io(operation: &'static str, path: PathBuf) -> impl FnOnce(std::io::Error) -> 
     }
 }
 
-fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Begun>> {
-    let path = dir.join(FILE);
-    match disk::read_file(disk, &path, 64 << 10) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        bytes => bytes
-            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
-            .map(Some)
-            .map_err(io("read", path)),
-    }
-}
-
-/// Keeps a server from founding an empty cluster in the folder of an interrupted recovery.
-pub(crate) fn check_none_begun(disk: &dyn Disk, dir: &Path) -> Result<()> {
-    let begun = read(disk, dir);
-    if !matches!(begun, Ok(None)) && startup::has_served(disk, dir)? {
-        return Ok(());
-    }
-    match begun? {
-        Some(begun) => Err(BrokerError::Identity {
-            path: dir.join(FILE),
-            reason: format!(
-                "a recovery into this directory was interrupted: run `dlog recover {}` again",
-                begun.url
-            ),
-        }),
-        None => Ok(()),
-    }
-}
-
 /// Whether the first node of `join` has to recover its cluster: no node has data, or a recovery was interrupted here. Waits until a
 /// node with a cluster answers, or all others answer without one. `waiting` gets the nodes that do not answer. Blocks on the disk.
 ///
@@ -105,7 +62,7 @@ pub async fn is_cluster_lost(
 ) -> Result<bool> {
     let (disk, dir) = (&*env.disk, &config.data_dir);
     // The content does not matter here, so a damaged file does not keep a recovered node from starting.
-    if !matches!(read(disk, dir), Ok(None)) {
+    if !matches!(recovery_file::read(disk, dir), Ok(None)) {
         return Ok(!is_founded(env, dir)?);
     }
     match disk.list(dir) {
@@ -154,7 +111,7 @@ impl RecoveryFolder {
         disk.create_dir_all(dir)
             .map_err(io("create", dir.clone()))?;
         let lock = lock_dir(disk, dir)?;
-        let begun = read(disk, dir)?;
+        let begun = recovery_file::read(disk, dir)?;
         let entries = disk.list(dir).map_err(io("list", dir.clone()))?;
         if let Some(entry) = entries
             .iter()
@@ -238,7 +195,7 @@ impl RecoveryFolder {
             old_cluster: archive.names.cluster().to_owned(),
             new_cluster,
         };
-        let path = self.config.data_dir.join(FILE);
+        let path = self.config.data_dir.join(recovery_file::FILE);
         let json = serde_json::to_vec(&begun).map_err(std::io::Error::from);
         json.and_then(|json| disk::replace_file(&*self.env.disk, &path, &json))
             .map_err(io("write", path))?;

@@ -21,7 +21,7 @@ use dlog_storage::{Journal, LogEnv, lock_dir};
 use super::damaged_metadata::{self, DamagedMetadata};
 use super::running::Mark;
 use super::security::first_image;
-use super::{empty_directory, io, journal, log_limits, rejoin};
+use super::{empty_directory, io, journal, log_limits, recovery_file, rejoin};
 
 /// A locked data folder with its owner.
 pub(crate) struct Folder {
@@ -162,7 +162,7 @@ fn find_owner(
         let identity = identify(&image, Some(voter))?;
         return Ok(Owner::Member(identity, Start::Again));
     }
-    crate::recover::check_none_begun(disk, dir)?;
+    recovery_file::check_none_begun(disk, dir)?;
     let old = before_raft::read(logs, dir)?;
     let image = old.unwrap_or_default();
     if image.cluster_id().is_none() {

@@ -15,6 +15,7 @@ mod data_directory;
 mod empty_directory;
 pub(crate) mod journal;
 pub(crate) mod peer_port;
+pub(crate) mod recovery_file;
 mod registration;
 mod rejoin;
 mod renewal;
