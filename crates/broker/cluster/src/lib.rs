@@ -226,11 +226,6 @@ impl Cluster {
         }
     }
 
-    /// The reason why the removal of a node would be refused now, apart from a lack of room: see [`Cluster::check_removal`].
-    pub fn removal_refusal(&self, node: i32) -> Option<String> {
-        disk_budget::removal_refusal(&self.planner(&self.image()), node)
-    }
-
     /// The ids and peer addresses of the other registered nodes.
     pub fn other_addresses(&self) -> Vec<(i32, String)> {
         let image = self.image();

@@ -3,6 +3,7 @@
 //! The planner checks the free space in `plan::budget`. This module supplies it with the sizes of all replicas and disks.
 //!
 //! * `surveyor`: asks the nodes for these sizes.
+//! * `state`: keeps the latest survey, and plans commands with it.
 //! * `stepwise`: the commands that begin their moves in steps.
 //! * `pauses`: tells operators why moves wait.
 //!
@@ -14,6 +15,7 @@
 //! takes precedence over free space.
 
 mod pauses;
+mod state;
 mod stepwise;
 mod surveyor;
 #[cfg(test)]
@@ -21,26 +23,14 @@ mod tests;
 
 use std::sync::Arc;
 
-use dlog_metadata::MetadataRecord;
-
-use super::plan::budget::{Disks, NO_ROOM};
-use super::plan::{Planner, TopicError};
-use super::{Answer, Cluster, Command};
-use pauses::Pauses;
-use stepwise::Stepwise;
-use surveyor::Surveyor;
+use super::plan::Planner;
+use super::plan::budget::Disks;
+use super::{Cluster, Command};
+pub(super) use state::RoomState;
 pub(super) use surveyor::run;
 
-/// The state that a node keeps between plans.
-#[derive(Default)]
-pub struct RoomState {
-    surveyor: Surveyor,
-    /// The moves that wait for room.
-    pub pauses: Pauses,
-}
-
 /// The reason why a planner refuses to remove a node, if it does.
-pub(super) fn removal_refusal(planner: &Planner<'_>, node: i32) -> Option<String> {
+fn removal_refusal(planner: &Planner<'_>, node: i32) -> Option<String> {
     let leave = Command::Leave {
         node,
         is_leaving: true,
@@ -50,6 +40,11 @@ pub(super) fn removal_refusal(planner: &Planner<'_>, node: i32) -> Option<String
 }
 
 impl Cluster {
+    /// The reason why the removal of a node would be refused now, apart from a lack of room: see [`Cluster::check_removal`].
+    pub fn removal_refusal(&self, node: i32) -> Option<String> {
+        removal_refusal(&self.planner(&self.image()), node)
+    }
+
     /// As [`Cluster::removal_refusal`], and also asks the other nodes whether they have room for the replicas.
     pub async fn check_removal(&self, node: i32) -> Option<String> {
         let disks = self.disks(true).await;
@@ -80,39 +75,5 @@ impl Cluster {
         let nearly_full = rooms.filter(|(_, room)| room.is_nearly_full());
         disks.nearly_full = nearly_full.map(|(node, _)| node).collect();
         disks
-    }
-}
-
-impl RoomState {
-    /// Plans a command. The answer is `None` if the command needs a survey first: the survey begins, and the caller asks again.
-    pub(super) fn plan(
-        &self,
-        command: &Command,
-        mut planner: Planner<'_>,
-    ) -> Result<(Vec<MetadataRecord>, Option<Answer>), TopicError> {
-        let work = Stepwise::of(command);
-        if let Some(reason) = work.and_then(|work| self.pauses.just_noted(work)) {
-            return Err(TopicError::new(NO_ROOM, reason));
-        }
-        let (wanted, answer) = command.plan(&planner)?;
-        let work = match work {
-            Some(work) if !wanted.is_empty() => work,
-            _ => return Ok((wanted, Some(answer))),
-        };
-        planner.disks.survey = self.surveyor.recent(planner.image);
-        if planner.disks.survey.is_none() {
-            return Ok((Vec::new(), None));
-        }
-        let (records, answer) = command.plan(&planner)?;
-        if answer != Answer::Done {
-            return Ok((records, Some(answer)));
-        }
-        // Moves are wanted, but none runs and none fits.
-        let refusal = planner.step_refusal(work, &wanted);
-        // A rebalance ends with its refusal. The supervisor repeats the other commands.
-        if work != Stepwise::Rebalance {
-            self.pauses.note_plan(work, &refusal.message);
-        }
-        Err(refusal)
     }
 }

@@ -1,20 +1,16 @@
 //! Asks the nodes for a survey, when a plan needs one. It uses DescribeLogDirs, which nodes of earlier releases answer too.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker_node::disk_space::{Level, Limits, Room, policy};
 use dlog_broker_node::partitions::PartitionKey;
 use dlog_metadata::MetadataImage;
 use dlog_storage::disk::Space;
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::Cluster;
 use crate::plan::survey::{NodeFigures, Survey};
@@ -25,62 +21,11 @@ const VERSION: i16 = 4;
 /// Time limit for the answer of a node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which plans use one survey.
-const MAX_AGE: Duration = Duration::from_secs(2);
-
-/// The same until its first use. A controller with a slow disk needs long for each round.
-const MAX_UNUSED_AGE: Duration = Duration::from_secs(15);
-
-/// The survey for plans that must not wait.
-#[derive(Default)]
-pub(super) struct Surveyor {
-    latest: Mutex<Option<Latest>>,
-    wanted: Notify,
-}
-
-struct Latest {
-    survey: Arc<Survey>,
-    ended: Instant,
-    max_age: Duration,
-}
-
-impl Surveyor {
-    /// A recent survey of all serving nodes. If there is none, [`run`] begins one.
-    pub(super) fn recent(&self, image: &MetadataImage) -> Option<Arc<Survey>> {
-        if let Some(latest) = self.latest.lock().as_mut()
-            && latest.ended.elapsed() < latest.max_age
-            && latest.survey.covers(image)
-        {
-            latest.max_age = MAX_AGE;
-            return Some(latest.survey.clone());
-        }
-        self.wanted.notify_one();
-        None
-    }
-
-    pub(super) fn store(&self, survey: Survey) {
-        *self.latest.lock() = Some(Latest {
-            survey: Arc::new(survey),
-            ended: Instant::now(),
-            max_age: MAX_UNUSED_AGE,
-        });
-        // This survey also serves the requests that came while it ran.
-        let _ = self.wanted.notified().now_or_never();
-    }
-}
-
 /// Makes the surveys that plans request. It never returns.
 pub(crate) async fn run(cluster: &Cluster) {
     let surveyor = &cluster.room.surveyor;
     loop {
-        if timeout(MAX_UNUSED_AGE, surveyor.wanted.notified())
-            .await
-            .is_err()
-        {
-            // The survey of a large cluster takes much memory.
-            *surveyor.latest.lock() = None;
-            surveyor.wanted.notified().await;
-        }
+        surveyor.until_wanted().await;
         surveyor.store(gather(cluster).await);
     }
 }

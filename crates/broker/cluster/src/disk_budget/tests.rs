@@ -7,13 +7,15 @@ use std::time::Duration;
 use dlog_broker_node::disk_space::Limits;
 use dlog_broker_node::settings::Settings;
 use dlog_broker_testing::{apply, registered, serves, topic_records};
-use dlog_metadata::MetadataImage;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::verdicts::{self, Sign, Stage, Verdict};
+use dlog_metadata::{MetadataImage, MetadataRecord};
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use uuid::Uuid;
 
+use super::stepwise::Stepwise;
 use super::*;
+use crate::Answer;
 use crate::moves::PartitionName;
 use crate::plan::survey::{NodeFigures, Survey};
 

@@ -9,12 +9,14 @@
 //! | `compare`, `reach` | the signs of all nodes, from their conditions | yes |
 //! | `probation` | the next verdicts, from the signs | yes |
 //! | `retreat` | whether this node gives up the controller's role and its clients | yes |
+//! | `backlog` | whether a received report may have waited for this node | yes |
 //! | `run`, `sensors`, `exchange` | the watchdog's thread, its readings and its messages | no |
 //! | `judge` | the controller's task that stores verdicts | no |
 //!
 //! *The watchdog waits neither for the disk nor for a worker, and takes no lock that is held during I/O.* All its times come from
 //! [`Threads::now`](dlog_storage::Threads::now).
 
+mod backlog;
 mod compare;
 mod exchange;
 pub mod judge;
@@ -37,6 +39,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::message::vitals::{Condition, Vitals};
+use backlog::Backlog;
 pub use exchange::answer;
 pub use run::start;
 
@@ -50,7 +53,7 @@ const MAX_TICK_MS: u64 = 600;
 pub struct Watchdog {
     threads: Threads,
     peers: Mutex<BTreeMap<i32, Peer>>,
-    backlog: Mutex<exchange::Backlog>,
+    backlog: Mutex<Backlog>,
     results: Mutex<Results>,
     /// Wakes the task in [`judge`].
     has_work: Notify,

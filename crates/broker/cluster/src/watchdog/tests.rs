@@ -6,8 +6,8 @@ use dlog_broker_node::disk_watch::DiskReading;
 use dlog_env::SplitMix;
 use dlog_metadata::verdicts::{Sign, Stage, Verdict};
 
+use super::backlog::Backlog;
 use super::compare::{Assessment, Comparison, Node};
-use super::exchange::Backlog;
 use super::probation::{Member, Probation};
 use super::retreat::{MetadataLag, OtherVoter, stands_aside};
 use super::self_check::{Readings, SelfCheck, is_idle};
