@@ -68,11 +68,11 @@ fn a_target_is_the_path_within_the_crate_unless_the_module_has_moved() {
         ("dlog_broker::preset", "dlog_broker::preset"),
         ("dlog_broker_node::identity", "dlog_broker::identity"),
         (
-            "dlog_broker::repair::replacement",
+            "dlog_broker_hosting::repair::replacement",
             "dlog_broker::replacement",
         ),
         (
-            "dlog_broker::repair::replacements",
+            "dlog_broker_hosting::repair::replacements",
             "dlog_broker::repair::replacements",
         ),
     ] {
