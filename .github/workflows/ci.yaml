@@ -23,5 +23,5 @@ jobs:
       - run: rustup toolchain install 1.95 && rustup default 1.95
       - run: cargo build --locked
       - run: .ci/smoke target/debug/dlog
-      - run: cargo test --locked --package dlog-storage --lib system
+      - run: cargo test --locked --package dlog-disk --lib system
       - run: "cargo test --locked --package dlog --test all dev::"

@@ -27,7 +27,7 @@ const ARM_COMPILER: &str = "aarch64-linux-gnu-gcc";
 /// The program, and the tests that the workflow runs on macOS.
 const SELECTED_ON_MACOS: [&str; 4] = [
     "--package=dlog",
-    "--package=dlog-storage",
+    "--package=dlog-disk",
     "--bins",
     "--tests",
 ];
