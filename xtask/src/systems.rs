@@ -25,12 +25,7 @@ const ARM: &str = "aarch64-unknown-linux-gnu";
 const ARM_COMPILER: &str = "aarch64-linux-gnu-gcc";
 
 /// The program, and the tests that the workflow runs on macOS.
-const SELECTED_ON_MACOS: [&str; 4] = [
-    "--package=dlog",
-    "--package=dlog-disk",
-    "--bins",
-    "--tests",
-];
+const SELECTED_ON_MACOS: [&str; 4] = ["--package=dlog", "--package=dlog-disk", "--bins", "--tests"];
 
 const TRIALS: [&str; 3] = ["portable", "macos", "arm"];
 

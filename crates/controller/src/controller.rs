@@ -252,6 +252,7 @@ impl Controller {
     }
 
     /// The newest metadata on this node.
+    #[inline]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.published.image.load_full()
     }
@@ -285,6 +286,7 @@ impl Controller {
     }
 
     /// Number of entries that this process has applied, without those that only renew the run id of a broker.
+    #[inline]
     pub fn changes(&self) -> u64 {
         self.published.changes()
     }

@@ -37,6 +37,7 @@ pub struct ClientGate {
 
 impl ClientGate {
     /// The state that was set last.
+    #[inline]
     pub fn state(&self) -> GateState {
         match self.state.load(Ordering::Relaxed) {
             0 => GateState::Open,

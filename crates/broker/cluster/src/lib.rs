@@ -188,6 +188,7 @@ impl Cluster {
     }
 
     /// The newest metadata that this node knows.
+    #[inline]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.controller.image()
     }

@@ -12,6 +12,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use dlog_env::task::BoxFuture;
 use dlog_env::transfer::send_time;
 use dlog_env::{ReadHalf, WriteHalf};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -24,11 +25,13 @@ use super::{Cluster, Purpose, address_in, ask_over, frames};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a report in JSON, and waits for its confirmation.
-pub async fn send_json(cluster: &Cluster, leader: i32, report: Report) -> io::Result<()> {
-    let (links, address) = (&cluster.links, address_of(cluster, leader)?);
-    let request = PeerRequest::Report(report);
-    let answer = ask_over(links, Purpose::Reports, &address, &request, REPORT_TIMEOUT);
-    expect_ack(&cluster.unless_stuck(leader, pin!(answer)).await?)
+pub fn send_json(cluster: &Cluster, leader: i32, report: Report) -> BoxFuture<'_, io::Result<()>> {
+    Box::pin(async move {
+        let (links, address) = (&cluster.links, address_of(cluster, leader)?);
+        let request = PeerRequest::Report(report);
+        let answer = ask_over(links, Purpose::Reports, &address, &request, REPORT_TIMEOUT);
+        expect_ack(&cluster.unless_stuck(leader, pin!(answer)).await?)
+    })
 }
 
 /// Takes over the connection of [`send_json`] for binary reports. `None` if the leader's release does not read them.
@@ -45,7 +48,7 @@ pub async fn negotiate(
         REPORT_TIMEOUT,
     );
     let answer = cluster.unless_stuck(leader, pin!(answer)).await?;
-    if !matches!(serde_json::from_slice(&answer)?, PeerAnswer::Ack) {
+    if !matches!(decode(&answer)?, PeerAnswer::Ack) {
         return Ok(None);
     }
     let taken = links.take(&address, Purpose::Reports);
@@ -70,6 +73,11 @@ pub async fn negotiate(
 fn address_of(cluster: &Cluster, leader: i32) -> io::Result<String> {
     let address = address_in(&cluster.image(), leader);
     address.ok_or_else(|| io::Error::other("the leader has no peer port"))
+}
+
+/// A plain function, so that the crates that await the functions of this module do not compile the decoder.
+fn decode(answer: &[u8]) -> io::Result<PeerAnswer> {
+    Ok(serde_json::from_slice(answer)?)
 }
 
 fn expect_ack(answer: &PeerAnswer) -> io::Result<()> {
@@ -147,6 +155,6 @@ impl Confirmations<'_> {
         let answer = timeout(time_limit, self.cluster.unless_stuck(self.leader, reading)).await??;
         let answer = answer.ok_or(io::ErrorKind::ConnectionAborted)?;
         self.cluster.links.note_answer(&self.address);
-        expect_ack(&serde_json::from_slice(&answer)?)
+        expect_ack(&decode(&answer)?)
     }
 }
