@@ -6,7 +6,7 @@
 //! moment. It still leads partitions whose later in-sync replicas are all lost.
 //!
 //! Lost nodes that return after all, or that were restored from backups, find out that their quorum was replaced, and
-//! join this node with their logs (`cluster::outdated`).
+//! join this node with their logs (`dlog_broker_cluster::outdated`).
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! SaslHandshake and SaslAuthenticate (keys 17 and 36) where no login is due: on a listener without logins, and after a login without
-//! a time limit. The client gets an error at once, as from Kafka, and does not retry until its timeout. `net::login` answers all others.
+//! a time limit. The client gets an error at once, as from Kafka, and does not retry until its timeout. The connection loop handles all others.
 
 use dlog_broker_context::Context;
 use kafka_protocol::ResponseError;

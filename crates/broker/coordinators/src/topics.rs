@@ -1,6 +1,6 @@
 //! Creates, grows, deletes and configures topics: first durably in the metadata, then in the logs.
 //!
-//! `crate::cluster::plan` decides, on the node of the active controller; `crate::reconcile` opens and closes the partitions that
+//! [`dlog_broker_cluster::plan`] decides, on the node of the active controller; [`reconcile`] opens and closes the partitions that
 //! a node hosts. When one of these functions returns, both are done on this node. A change of one topic does not wait for changes
 //! of others.
 

@@ -1,4 +1,4 @@
-//! Copies the settings of groups. `cluster::mirror` decides which ones change.
+//! Copies the settings of groups. `dlog_broker_cluster::mirror_commands` decides which ones change.
 //!
 //! After its first cut-over, a mirror removes no group settings. Settings that have no effect in this cluster, or exceed its
 //! limits, are reported as omitted.

@@ -14,7 +14,7 @@ pub fn feature(name: &str) -> Option<&'static Feature> {
 }
 
 /// Features in the sense of KIP-584, at the levels whose APIs this server has. Clients read `transaction.version` to choose their
-/// transaction protocol, and tools print `metadata.version`, which is that of Kafka 4.4 (level 33). `api::update_features`
+/// transaction protocol, and tools print `metadata.version`, which is that of Kafka 4.4 (level 33). UpdateFeatures
 /// lists the features of Kafka that are missing here.
 pub static FEATURES: &[Feature] = &[
     Feature {

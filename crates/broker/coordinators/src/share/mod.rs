@@ -5,9 +5,9 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `read`, `look` | read whole batches, and acquire them |
-//! | `load`, `decode`, `memory`, `pick` | the same for single records, in queues with order or delays |
-//! | `letters` | write dead letters |
+//! | `read`, `acquire_batches` | read whole batches, and acquire them |
+//! | `load`, `decode`, `memory`, `acquire_records` | the same for single records, in queues with order or delays |
+//! | `dead_letters` | write dead letters |
 //! | `workers` | limit the records that each member gets |
 //! | `other_leaders` | end a fetch early if its member could get records elsewhere |
 //! | `monitor` | keep the share-partitions of groups without members loaded |

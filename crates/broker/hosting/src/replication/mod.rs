@@ -8,14 +8,14 @@
 //!  high watermark ◄──────────── report: "I have all before 812" ─┘
 //! ```
 //!
-//! * `fetcher`: one task for each leader fetches everything that this node copies from it; `answer` decodes the answers,
+//! * `fetcher`: one task for each leader fetches everything that this node copies from it; `response` decodes the responses,
 //!   and `copy` applies them to the logs.
 //! * `upstream`: the tasks for one leader.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `verification`: reports the followers that have caught up after a crash.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `offloaded`: lets a follower begin at the local start of its leader.
-//! * `room`: keeps copies from filling the disk.
+//! * `follower_space`: keeps copies from filling the disk.
 //! * `throttled`: the replicas to which the throttles apply.
 //!
 //! [`dlog_broker_node::partitions`] has the role of each partition, and `dlog-replication` the decisions.

@@ -1,6 +1,6 @@
 //! The snapshot of the cluster that the console shows. All browsers of a node share it.
 //!
-//! While a console is open, this node asks all nodes for their `figures` in rounds. Each answer and each change of the metadata
+//! While a console is open, this node asks all nodes for their `measurements` in rounds. Each answer and each change of the metadata
 //! leads to a new snapshot.
 //!
 //! Single pages ask the nodes further `questions`: for `transactions`, `history`, `events`, the `timeline` of a topic, and `why` a

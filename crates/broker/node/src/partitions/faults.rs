@@ -1,4 +1,4 @@
-//! The unresolved faults of one replica. Any thread may report one, and `crate::repair` resolves them.
+//! The unresolved faults of one replica. Any thread may report one, and `dlog-broker-hosting` resolves them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

@@ -6,9 +6,9 @@
 //! * `slots`: numbers the partitions of a replication session.
 //! * `waiting`: the fetches that wait; `markers`: end markers of transactions.
 //! * `settings`: the resolved settings of a topic.
-//! * `open`: opens partitions, several at a time; `folders`: which topic a folder belongs to; `flushed`: which folders
-//!   must exist.
-//! * `agenda`: the partitions that retention and compaction have to visit.
+//! * `open`: opens partitions, several at a time; `directories`: which topic a directory belongs to; `flushed`: which
+//!   directories must exist.
+//! * `work_list`: the partitions that retention and compaction have to visit.
 
 pub mod case;
 mod deposed;
