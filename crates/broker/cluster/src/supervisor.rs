@@ -334,7 +334,7 @@ async fn rebalance(cluster: &Cluster, auto: &mut AutoRebalance, leads_for: Durat
                 event = "rebalance_stopped",
                 reason = message,
                 "the automatic rebalance stopped for lack of disk space: free up space, then run `dlog cluster rebalance`"
-            )
+            );
         }
         _ => return,
     }

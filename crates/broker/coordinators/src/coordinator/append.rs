@@ -134,6 +134,18 @@ fn batches(records: &[Record], now_ms: i64, limit_bytes: usize) -> Result<Bytes,
     Ok(full.freeze())
 }
 
+/// The marker as the log takes it.
+pub fn end_marker(marker: &TransactionMarker, now_ms: i64) -> EndMarker {
+    EndMarker {
+        producer_id: marker.producer.id,
+        producer_epoch: marker.producer.epoch,
+        committed: marker.committed,
+        coordinator_epoch: marker.coordinator_epoch,
+        timestamp_ms: now_ms,
+        strict_epoch: marker.strict_epoch,
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail that way")]
 mod tests {
@@ -207,17 +219,5 @@ mod tests {
             assert_eq!(found, expected, "{capacity_bytes} bytes");
         }
         assert!((1..40).contains(&refused), "both happen: {refused}");
-    }
-}
-
-/// The marker as the log takes it.
-pub fn end_marker(marker: &TransactionMarker, now_ms: i64) -> EndMarker {
-    EndMarker {
-        producer_id: marker.producer.id,
-        producer_epoch: marker.producer.epoch,
-        committed: marker.committed,
-        coordinator_epoch: marker.coordinator_epoch,
-        timestamp_ms: now_ms,
-        strict_epoch: marker.strict_epoch,
     }
 }

@@ -222,7 +222,7 @@ impl Session {
             }
             let looked = copied.look(max_bytes - bytes, bytes == 0);
             files.add(&looked.records, &*state.env.disk);
-            let len = looked.len();
+            let len = looked.size_bytes();
             bytes += len;
             if !is_in_sync {
                 state.replication.transferred(Side::Leader, copied.key, len);
@@ -318,7 +318,8 @@ impl CopiedPartition {
     fn is_news(&mut self, looked: &FetchedPartition) -> bool {
         let is_wrong = looked.error.is_some() || looked.diverging.is_some();
         let starts = (looked.log_start, looked.local_start);
-        let is_news = self.must_send || is_wrong || looked.len() > 0 || starts != self.starts;
+        let is_news =
+            self.must_send || is_wrong || looked.size_bytes() > 0 || starts != self.starts;
         if is_news {
             self.high_watermark = looked.high_watermark;
             self.starts = starts;

@@ -435,14 +435,14 @@ impl FetchedPartition {
 
     /// Whether the client has to get it at once, however few records the fetch has.
     pub(super) fn is_urgent(&self) -> bool {
-        (self.is_offloaded && self.len() > 0)
+        (self.is_offloaded && self.size_bytes() > 0)
             || self.error.is_some()
             || self.diverging.is_some()
             || self.preferred.is_some()
     }
 
     /// Number of record bytes.
-    pub fn len(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.records.len()
     }
 }
@@ -475,9 +475,9 @@ impl Evaluation {
             let is_first = limits.first_batch_is_whole && evaluation.record_bytes() == 0;
             let looked = target.look(Some(remote), left, is_first, limits.up_to);
             files.add(&looked.records, disk);
-            evaluation.bytes += looked.len();
+            evaluation.bytes += looked.size_bytes();
             evaluation.placeholder_bytes += if looked.is_placeholder {
-                looked.len()
+                looked.size_bytes()
             } else {
                 0
             };

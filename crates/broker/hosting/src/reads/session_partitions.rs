@@ -100,7 +100,7 @@ impl SessionPartitions {
         else {
             return true;
         };
-        let has_content = looked.len() > 0 || looked.is_urgent();
+        let has_content = looked.size_bytes() > 0 || looked.is_urgent();
         let is_news = known.must_send
             || has_content
             || known.high_watermark != looked.high_watermark

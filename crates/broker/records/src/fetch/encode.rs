@@ -62,7 +62,7 @@ pub(super) fn response(
     max_inline_bytes: usize,
 ) -> Result<Reply, ProtocolError> {
     let small = results.iter().filter(|it| may_inline(&it.records));
-    let inline_bytes = max_inline_bytes.min(small.map(FetchedPartition::len).sum());
+    let inline_bytes = max_inline_bytes.min(small.map(FetchedPartition::size_bytes).sum());
     let mut pieces = Pieces::new(raw, 64 + results.len() * PARTITION_BYTES + inline_bytes);
     pieces.inline_bytes = inline_bytes;
     pieces.head(throttle_ms, 0, session_id);
@@ -235,7 +235,7 @@ impl Pieces {
     }
 
     fn records(&mut self, looked: &FetchedPartition) {
-        let len = looked.len();
+        let len = looked.size_bytes();
         if self.is_flexible() {
             self.varint(len + 1);
         } else {

@@ -76,13 +76,17 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     for result in &answer.results {
         if let Some(hosted) = &result.hosted {
             ctx.connection.topics.note(hosted);
-            hosted.metrics.bytes_out.inc_by(result.len() as u64);
+            hosted.metrics.bytes_out.inc_by(result.size_bytes() as u64);
         }
     }
-    if answer.results.iter().any(|result| result.len() > 0) {
+    if answer.results.iter().any(|result| result.size_bytes() > 0) {
         ctx.state.compaction.client_served();
     }
-    let bytes = answer.results.iter().map(FetchedPartition::len).sum();
+    let bytes = answer
+        .results
+        .iter()
+        .map(FetchedPartition::size_bytes)
+        .sum();
     let throttle_ms = ctx.charge_fetched(bytes);
     let (session_id, results) = (answer.session_id, &answer.results);
     let reply = encode::response(
