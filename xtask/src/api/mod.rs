@@ -151,11 +151,15 @@ fn added_items<'a>(
     // A trait implementation is listed under the path of its type.
     let new_lines = now.documented.difference(released).map(|line| parts(line));
     let implementers =
-        new_lines.filter_map(|(path, promise)| promise.starts_with("impl").then_some(path));
+        new_lines.filter_map(|(path, promise)| is_trait_impl(promise).then_some(path));
     items
         .chain(implementers)
         .filter(|path| path.starts_with(prefix) && !is_exempt(accepted, path))
         .collect()
+}
+
+fn is_trait_impl(promise: &str) -> bool {
+    promise.starts_with("impl") && promise.contains(" for ")
 }
 
 /// The lines of an API.
