@@ -7,7 +7,7 @@
 mod client;
 mod server;
 
-// `dlog` has no library. These modules are its own, so that the target checks the code that connects the ports to the logins.
+// These are private modules of `dlog`, so that the target checks the code that connects the ports to the logins.
 #[path = "../../../crates/cli/commands/src/commands/cluster/authority.rs"]
 #[expect(dead_code, reason = "the target renews no certificates")]
 mod authority;
