@@ -93,7 +93,7 @@ const RULES: [Rule; 6] = [
             // These limit work to the records on the disk.
             "mirror/src/lane.rs",
             "mirror/src/leader.rs",
-            "monitoring/src/verify.rs",
+            "hosting/src/repair/checksum.rs",
             "coordinators/src/share/load.rs",
             "coordinators/src/share/read.rs",
         ],

@@ -11,57 +11,13 @@ use dlog_broker_cluster::{Cluster, Purpose};
 use dlog_broker_context::BrokerState;
 use dlog_broker_context::operator_messages::{Finding, Verified};
 use dlog_broker_coordinators::topics::TopicError;
-use dlog_broker_hosting::repair::peer_check;
+use dlog_broker_hosting::repair::{checksum, peer_check};
 use dlog_metadata::record::PartitionState;
-use dlog_storage::record::{BATCH_HEADER_BYTES, Batch, crc32c};
-use dlog_storage::{Log, ReadLimit, StorageError};
+use dlog_storage::StorageError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 
 pub use dlog_broker_cluster::message::{Read, RecordRange, Sum};
-
-/// Size of one read, in bytes.
-const READ_BYTES: usize = 1 << 20;
-
-/// Reads a piece of a log.
-fn read(log: &Log, piece: &RecordRange) -> Result<Sum, StorageError> {
-    let (until, limit) = match piece.to {
-        Some(to) => (to, ReadLimit::End),
-        None => (i64::MAX, ReadLimit::Acknowledged),
-    };
-    let from = piece.from.max(log.local_start_offset());
-    let mut sum = Sum {
-        from,
-        to: from,
-        bytes: 0,
-        crc: 0,
-        has_holes: from < log.holes_before() || log.config().cleanup.compact,
-    };
-    while sum.to < until && (piece.to.is_some() || sum.bytes < RecordRange::MAX_BYTES) {
-        let slice = log.read_range(sum.to, READ_BYTES, limit)?;
-        let bytes = slice.to_bytes();
-        let mut rest = bytes.map_err(|error| StorageError::io("read", log.dir(), error))?;
-        let before = sum.to;
-        while let Some(batch) = Batch::split_first(&mut rest)? {
-            let next = batch.header().next_offset();
-            if batch.header().base_offset >= until {
-                return Ok(sum);
-            }
-            batch.verify_crc()?;
-            // The header contains the checksum of all that follows it.
-            let mut known = [0; 4 + BATCH_HEADER_BYTES];
-            known[..4].copy_from_slice(&sum.crc.to_be_bytes());
-            known[4..].copy_from_slice(&batch.bytes()[..BATCH_HEADER_BYTES]);
-            sum.crc = crc32c(&known);
-            sum.bytes += batch.bytes().len();
-            sum.to = next;
-        }
-        if sum.to == before {
-            break;
-        }
-    }
-    Ok(sum)
-}
 
 /// Reads a piece of this node's replica. If it is damaged, it is repaired.
 pub async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
@@ -75,7 +31,9 @@ pub async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
         let checked = peer_check::respond(state, &partition, piece.from).await;
         return checked.unwrap_or_else(|error| Read::Nothing(error.to_string()));
     }
-    let read = state.run_blocking(move || read(&log, &piece)).await;
+    let read = state
+        .run_blocking(move || checksum::of_range(&log, &piece))
+        .await;
     match read {
         Ok(Ok(sum)) => Read::Sum(sum),
         Ok(Err(

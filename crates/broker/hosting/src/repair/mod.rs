@@ -11,6 +11,7 @@
 //!
 //! *No file is replaced or deleted before a sound copy of its records has been verified.*
 
+pub mod checksum;
 pub mod peer_check;
 mod replacement;
 pub mod scrubber;
