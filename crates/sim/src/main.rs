@@ -56,7 +56,7 @@ struct Arguments {
     /// Print the features that have met on each topic, for the process that tries several seeds.
     #[arg(long, hide = true)]
     met: bool,
-    /// Enable this deliberate bug in the server. crates/storage/src/planted.rs lists and describes the names.
+    /// Enable this deliberate bug in the server. crates/disk/src/planted.rs lists and describes the names.
     #[cfg(feature = "planted")]
     #[arg(long, value_parser = named_fault)]
     planted: Option<Fault>,

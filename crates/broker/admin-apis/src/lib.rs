@@ -1,7 +1,10 @@
 //! The handlers of the requests that administration tools send: topics, settings, ACLs, quotas, reassignments and descriptions of
 //! groups. `operator` handles the JSON API of the `dlog` commands.
 //!
-//! Each API has one module, and [`Handlers`] selects it. The handlers follow the rules of [`dlog_broker_client_apis`]. No record passes
+//! [`Handlers`] receives the requests that no other crate handles, and selects their module. A new API also needs an entry in
+//! [`SERVED`](dlog_broker_context::served::SERVED).
+//!
+//! The handlers follow the rules of [`dlog_broker_client_apis`]. No record passes
 //! through this crate, so the `release` profile does not optimise it.
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.

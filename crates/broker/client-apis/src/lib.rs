@@ -1,7 +1,9 @@
 //! The handlers of the requests that producers and consumers send besides those with records: metadata, offset lookups, group
 //! membership, offset commits and transactions.
 //!
-//! Each API has one module, and [`dispatch()`] selects it. A typical handler is `async fn handle(&Context, Request) -> Response`. It
+//! [`dispatch()`] selects the module of a request, or passes the request on to `dlog-broker-admin-apis`.
+//!
+//! A typical handler is `async fn handle(&Context, Request) -> Response`. It
 //! checks the caller's permissions first, reports errors in the response, and never blocks its thread.
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.

@@ -1,6 +1,6 @@
 //! What every request handler needs: the state of the broker, the connection of the request, and the caller's permissions.
 //!
-//! * [`Context`] is passed to each handler. It contains the [`BrokerState`], which adds the following to the coordinators.
+//! * [`Context`] is passed to each handler. It contains the [`BrokerState`], which all connections share.
 //! * [`connection`] describes the open connections, and [`access`] checks permissions and applies quotas.
 //! * [`served`] lists the supported API versions, and [`operator_messages`] defines the JSON API of the `dlog` commands.
 //! * [`handlers`] and [`reply`] define how handlers are called and what they return.

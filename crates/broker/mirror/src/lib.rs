@@ -5,8 +5,10 @@
 //!   `gap` handles offsets that the source has deleted too early.
 //! * `leader`: what a leader reports, and its steps of a cut-over.
 //! * `groups`: the copy of group offsets, which `commit` stores. `share_starts`: those of share groups. `group_settings`: their settings.
-//! * `inventory`: what the source has and the mirror leaves out; `servers` and `facilities` cover the whole cluster, and `omissions` has the words.
-//! * `control`: the task of the controller's node. `cutover`: its part in a cut-over. `tombstones`: whether a copy was too slow.
+//! * `inventory`: what the source has and the mirror leaves out; `servers` and `facilities` cover the whole cluster,
+//!   and `omissions` describes them to operators.
+//! * `control`: the task of the controller's node. `cutover`: its part in a cut-over.
+//!   `tombstones`: whether the source may have compacted tombstones away before they were copied.
 //! * `operator`: the requests of `dlog mirror`. `check` and `access` precede a cut-over. `status` and `metrics` show the progress.
 //!
 //! Invariants:

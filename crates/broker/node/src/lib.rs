@@ -4,6 +4,8 @@
 //!   [`metrics`].
 //! * [`partitions`] opens the local partitions, finds them without a lock, and holds the role of this node in each.
 //! * [`disk_space`], [`disk_watch`] and [`disk_faults`] watch the free space, the latency and the errors of the disk.
+//! * [`expiry_clock`] protects deletion by age from clock jumps, and [`run_history`] detects a restored data directory.
+//! * [`certificates`] loads and rotates TLS certificates. The remaining modules are small helpers.
 //! * [`tiering`] contains the rules of tiered storage as pure functions. `dlog-broker-uploads` performs the I/O.
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.

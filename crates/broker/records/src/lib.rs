@@ -1,6 +1,7 @@
 //! The path of a record through the network: the connection loop, and the handlers of Produce, Fetch, ShareFetch and ShareAcknowledge.
 //!
-//! [`net`] reads requests and writes responses. [`dispatch`] calls the handlers of this crate, and passes all other requests on.
+//! [`net`] reads requests and writes responses. [`dispatch`] calls the handlers of this crate, and passes all other requests
+//! to [`dlog_broker_client_apis`].
 //!
 //! Invariants:
 //! 1. Nothing that waits for a disk runs on a Tokio worker. An append is one write into a buffer or the page cache.

@@ -9,7 +9,7 @@
 //!
 //! * `session`: the use of one store, from its check until the settings change.
 //! * `scan`: finds the led partitions, and starts their changes; `led`: the state of one of them.
-//! * `change`: one change of a manifest; `compare`: the first look at a manifest; `read`: batches from a log;
+//! * `change`: one change of a manifest; `compare`: checks a manifest against the log; `read`: batches from a log;
 //!   `upload`: segments from these batches; `whole_copy`: a new copy of the whole log.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
 //! * `complete`: the time until which the store has all records.
@@ -17,12 +17,12 @@
 //!
 //! These modules are for tiered storage:
 //!
-//! * `store_id`: makes sure that all nodes have the same store. `stale`: compares the log of a doubtful leader before it serves.
-//! * `refill`: appends the records to such a log that only the store has.
+//! * `store_id`: makes sure that all nodes have the same store. `stale`: checks a leader that may lack records.
+//! * `refill`: downloads the records that such a leader lacks.
 //! * `replace`: uploads segments again; `release`: releases segments, and offloads local ones; `retention`: finds the due ones.
 //! * `compacted`: makes sure that the segments of a log that was compacted equal that log.
 //! * `reader`: reads offloaded records. `mend`: repairs a manifest, and gives up lost records.
-//! * `released_end`: the offsets for ListOffsets and Fetch. `whole_log`: the figures for lag and timelines. `metrics`: the metrics.
+//! * `released_end`: the offsets for ListOffsets and Fetch. `whole_log`: the offsets and sizes for lag and timelines. `metrics`: the metrics.
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
