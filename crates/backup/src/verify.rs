@@ -100,6 +100,23 @@ pub async fn running_cluster(
     depth: Depth,
     report: impl Fn(u64, u64),
 ) -> Result<Verified> {
+    cluster_at(archive, ends, None, depth, report).await
+}
+
+/// As [`running_cluster`], and skips the segments of backups that have expired by `now_ms`.
+///
+/// Without that time, the newest tail serves as the clock. After an outage, a node can delete these segments before it writes a tail.
+///
+/// # Errors
+/// When the store fails.
+#[doc(hidden)]
+pub async fn cluster_at(
+    archive: &Archive,
+    ends: &[TailEnd],
+    now_ms: Option<i64>,
+    depth: Depth,
+    report: impl Fn(u64, u64),
+) -> Result<Verified> {
     let mut verified = Verified::default();
     let activity = verified.note(clusters::activity(archive).await)?;
     let earlier = (archive.backup_ends().await?, activity.unwrap_or_default());
@@ -121,7 +138,7 @@ pub async fn running_cluster(
             // The objects of a finished restore or of an expired backup may have been deleted since.
             let has_expired = backup
                 .expires_ms
-                .is_some_and(|ms| Some(ms) <= last_write_ms);
+                .is_some_and(|ms| Some(ms) <= last_write_ms.max(now_ms));
             of_backup.retain(|_| backup.kind != BackupKind::Plan && !has_expired);
             partitions.extend(of_backup);
         }

@@ -11,7 +11,7 @@ use dlog_backup::recovered_metadata::OFFSET_GAP;
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::topic::{self, Source};
 use dlog_backup::verify::{self, Depth};
-use dlog_backup::{Archive, clean, clusters};
+use dlog_backup::{Archive, NewBackup, clean, clusters};
 use dlog_broker::backup::{RestoreRequest, StoreResult, StoreTask};
 use dlog_broker::recover::RecoveryFolder;
 use dlog_broker_cluster::Command;
@@ -588,6 +588,37 @@ async fn a_topic_is_restored_from_a_backup_or_up_to_a_time() {
     ] {
         restore(&server, request(source, name)).await.unwrap();
         assert_eq!(records_of(&server, name).len(), count);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_expired_after_the_last_tail_may_lack_its_segments() {
+    let bucket = Bucket::new();
+    let (server, _) = with_records(&bucket).await;
+    backup(&server, "b").await;
+    let archive = bucket.archive(&server);
+    server.broker.shutdown().await.unwrap();
+    let (original, image) = archive.read_backup("b").await.unwrap();
+    let mut partitions = archive.read_partitions(&original).await.unwrap();
+    let piece = partitions.iter_mut().find_map(|it| it.pieces.first_mut());
+    let object = &mut piece.unwrap().object;
+    *object = format!("{object}0").into();
+    let expires_ms = original.expires_ms.unwrap();
+    let incomplete = NewBackup {
+        id: Uuid::from_u128(1),
+        name: "incomplete".to_owned(),
+        kind: original.kind,
+        created_ms: original.created_ms,
+        expires_ms: Some(expires_ms),
+        is_atomic: false,
+        lacking_partitions: 0,
+    };
+    let written = archive.write_backup(incomplete, &image, partitions).await;
+    written.unwrap();
+    for (now_ms, count) in [(expires_ms - 1, 1), (expires_ms, 0)] {
+        let verified = verify::cluster_at(&archive, &[], Some(now_ms), Depth::Quick, |_, _| ());
+        let problems = verified.await.unwrap().problems;
+        assert_eq!(problems.len(), count, "{problems:?}");
     }
 }
 

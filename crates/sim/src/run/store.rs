@@ -1,4 +1,7 @@
 //! The object store of a run: its faults, and the checks of its copies while the cluster works.
+//!
+//! The store is slow, rejects requests, loses responses, and applies writes after reporting that they failed. Such a write is never
+//! delayed by more than an eighth of `dlog.remote.delete.delay.ms`, because the servers rely on that bound.
 
 use std::sync::Arc;
 
@@ -132,7 +135,9 @@ impl Store {
     /// Makes the checks of `dlog remote verify`.
     pub(super) fn verify(&self, cluster: &str, is_lost: bool) -> Result<()> {
         let archive = self.bucket.archive(cluster)?;
-        let verifying = async { Ok(verify::cluster(&archive, Depth::Checksums, |_, _| ()).await?) };
+        let now_ms = Some(self.bucket.now_ms());
+        let verifying = verify::cluster_at(&archive, &[], now_ms, Depth::Checksums, |_, _| ());
+        let verifying = async { Ok(verifying.await?) };
         let mut problems = self.bucket.inspect(verifying)?.problems;
         // A loss of the disks or the deletion of a topic may interrupt uploads. The judge finds objects that are missing for longer.
         let causes = [

@@ -91,8 +91,9 @@ pub fn run(arguments: StoreArgs) -> Result<ExitCode> {
             StoreCommand::Verify { place, quick } => {
                 let archive = place.archive(&remote).await?;
                 let (ends, progress) = (tail_ends(&remote, &place).await, Progress::new());
+                let (now_ms, report) = (Some(connection::now_ms()), progress.report());
                 let verified =
-                    verify::running_cluster(&archive, &ends, depth(quick), progress.report()).await;
+                    verify::cluster_at(&archive, &ends, now_ms, depth(quick), report).await;
                 drop(progress);
                 print_verified(&remote, &verified?, quick)
             }
