@@ -104,7 +104,7 @@ pub struct Vote {
 }
 
 impl Vote {
-    fn last_epoch(&self) -> Option<i32> {
+    pub(crate) fn last_epoch(&self) -> Option<i32> {
         self.epochs.last().map(|(epoch, _)| *epoch)
     }
 

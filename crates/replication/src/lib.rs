@@ -24,6 +24,8 @@
 //! - A node that lost data leaves the ISR when it registers, and cannot rejoin it with an older registration. The same holds
 //!   for a node whose disk has returned to an earlier state.
 //!
+//! The module `quorum` has the rules for partitions that commit by a majority of the ISR.
+//!
 //! `tests/every_order.rs` runs these functions in every order of messages, flushes, crashes and elections, within bounds,
 //! and shows for each rule what breaks without it.
 
@@ -31,6 +33,8 @@ pub mod election;
 mod follower;
 mod leader;
 mod partition;
+#[doc(hidden)]
+pub mod quorum;
 mod rank;
 mod reported;
 

@@ -9,6 +9,8 @@
 //! The fields of [`Leadership`] state them as formulas. Builds with debug assertions check the formulas after each change.
 //! Release builds do not, because the partition's state and the reports come from other nodes.
 
+mod quorum;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,8 @@ struct Follower {
     registered: i64,
     /// Records before this offset are deleted on the follower.
     log_start: i64,
+    /// The high watermark at its first report in this registration. Later commits have not counted an earlier report.
+    verified_at: i64,
 }
 
 /// A change of the ISR that a leader proposes to the controller.
@@ -70,7 +74,7 @@ pub struct Leadership {
     /// Records before this offset are committed. Its first value comes from an earlier leader, so it may exceed `on_disk`.
     ///
     /// - `high_watermark' ≥ high_watermark`
-    /// - `high_watermark' > high_watermark ⇒ ∀ n ∈ needed': on_disk'(n) ≥ high_watermark'`
+    /// - `high_watermark' > high_watermark ⇒ ∀ n ∈ needed': on_disk'(n) ≥ high_watermark'`, unless a quorum commits
     high_watermark: i64,
     /// The last report of each follower that counts in this epoch. An offset may fall, when a follower has lost its disk.
     ///
@@ -82,12 +86,14 @@ pub struct Leadership {
     /// - `proposed.leader_epoch = state.leader_epoch`
     /// - `proposed.partition_epoch = state.partition_epoch`
     /// - `node ∈ proposed.isr ⊆ state.replicas`
-    /// - `proposed.isr ≠ state.isr`
+    /// - `proposed.isr ≠ state.isr`, unless `quorum` is set
     /// - `∀ n ∈ proposed'.isr ∖ state.isr: on_disk(n) ≥ high_watermark`, at the time of the proposal
     proposed: Option<IsrChange>,
     /// Members that lack records before this offset lag, and stay only until a degraded follower can replace them. Each proposal
     /// resets it to `i64::MIN`, so one check of the lag causes at most one replacement.
     unresolved_overdue: i64,
+    /// `None` if all members have all committed records.
+    quorum: Option<Box<quorum::QuorumState>>,
 }
 
 impl Leadership {
@@ -110,6 +116,7 @@ impl Leadership {
             followers: BTreeMap::new(),
             proposed: None,
             unresolved_overdue: i64::MIN,
+            quorum: None,
         };
         leadership.assert_invariants();
         leadership
@@ -148,7 +155,9 @@ impl Leadership {
             return;
         }
         let before = self.followers.get(&follower);
+        let same_process = before.filter(|before| before.registered == registered);
         let known = Follower {
+            verified_at: same_process.map_or(self.high_watermark, |before| before.verified_at),
             durable_end,
             registered,
             log_start: before.map_or(0, |before| before.log_start),
@@ -183,7 +192,7 @@ impl Leadership {
         self.change(|leads| {
             leads.state = state;
             // The proposal was decided, or is based on an outdated state.
-            leads.proposed = None;
+            leads.drop_proposal();
         });
     }
 
@@ -201,7 +210,7 @@ impl Leadership {
     /// Drops a proposal that the controller has not accepted, and never will.
     pub fn refused(&mut self, change: &IsrChange) {
         if self.proposed.as_ref() == Some(change) {
-            self.change(|leads| leads.proposed = None);
+            self.change(Self::drop_proposal);
         }
     }
 
@@ -211,13 +220,17 @@ impl Leadership {
         follower.map_or(i64::MIN, |follower| follower.durable_end)
     }
 
-    /// Whether a follower has reported, in this registration, that its disk contains all committed records.
+    /// Whether a follower has reported, in this registration, that its disk contains all committed records for which it counts.
     ///
     /// Only the leader can make this comparison: it may have committed records on a report from before the follower's crash.
     pub fn has_verified(&self, follower: NodeId, registered: i64) -> bool {
         let report = self.followers.get(&follower);
-        report
-            .is_some_and(|it| it.registered == registered && it.durable_end >= self.high_watermark)
+        let needed = |it: &Follower| match self.quorum {
+            // Under load, the slowest member never has the newest committed records.
+            Some(_) => it.verified_at,
+            None => self.high_watermark,
+        };
+        report.is_some_and(|it| it.registered == registered && it.durable_end >= needed(it))
     }
 
     /// The in-sync follower among `nodes` with the most records, if it has all records before `offset`.
@@ -263,20 +276,15 @@ impl Leadership {
             return None;
         }
         let overdue = overdue.max(self.unresolved_overdue);
+        if self.quorum.is_some() {
+            return self.propose_by_quorum(overdue, &can_join, &rank);
+        }
         if overdue == i64::MIN && self.state.isr.len() == self.state.replicas.len() {
             // The case of almost all reports: no follower can lag, and none is outside the ISR.
             return None;
         }
         let (isr, min_isr_size) = (&self.state.isr, self.state.min_isr_size(min_insync));
-        let joins = |node: &NodeId| {
-            let follower = self.followers.get(node);
-            !isr.contains(node)
-                && follower.is_some_and(|follower| {
-                    follower.durable_end >= self.high_watermark
-                        && can_join(*node, follower.registered)
-                })
-        };
-        let caught_up = self.state.replicas.iter().copied().filter(joins).collect();
+        let caught_up = self.caught_up(&can_join);
         let mut leaving = self.lagging(overdue);
         let joining = self.admitted(caught_up, &leaving, min_isr_size, &rank);
         let has_lagging = !leaving.is_empty();
@@ -291,7 +299,20 @@ impl Leadership {
         let stays = isr.iter().filter(|node| !leaving.contains(node));
         let next = stays.copied().chain(joining).collect();
         self.unresolved_overdue = i64::MIN;
-        Some(self.begin(&next))
+        Some(self.begin(&next, |_| true))
+    }
+
+    /// The followers outside the ISR that have all committed records, and that `can_join` accepts.
+    fn caught_up(&self, can_join: &dyn Fn(NodeId, i64) -> bool) -> Vec<NodeId> {
+        let joins = |node: &NodeId| {
+            let follower = self.followers.get(node);
+            !self.state.isr.contains(node)
+                && follower.is_some_and(|follower| {
+                    follower.durable_end >= self.high_watermark
+                        && can_join(*node, follower.registered)
+                })
+        };
+        self.state.replicas.iter().copied().filter(joins).collect()
     }
 
     /// The followers among `caught_up` that would not be spare members of the ISR. Better ones join first.
@@ -315,13 +336,14 @@ impl Leadership {
         admitted
     }
 
-    /// Proposes an ISR. Until the controller has decided, a record needs the members of the old and the new ISR.
-    fn begin(&mut self, isr: &BTreeSet<NodeId>) -> IsrChange {
+    /// Proposes an ISR. Until the controller has decided, a record needs the members of the old and the new ISR. The proposal
+    /// names the registration of a follower only if its report `is_current`.
+    fn begin(&mut self, isr: &BTreeSet<NodeId>, is_current: impl Fn(NodeId) -> bool) -> IsrChange {
         let registered = |node: &NodeId| match self.followers.get(node) {
-            Some(follower) => follower.registered,
+            Some(follower) if is_current(*node) => follower.registered,
             // A member that stays may not have reported yet.
             None if *node == self.node => self.registered,
-            None => -1,
+            _ => -1,
         };
         let change = IsrChange {
             leader_epoch: self.epoch(),
@@ -358,19 +380,21 @@ impl Leadership {
     }
 
     /// Changes the state. Then raises the high watermark to the offset up to which all members of the current and the
-    /// proposed ISR have the records on their disks.
+    /// proposed ISR, or a quorum of each, have the records on their disks.
     fn change(&mut self, change: impl FnOnce(&mut Self)) {
         let (leader_epoch, partition_epoch) = (self.epoch(), self.state.partition_epoch);
         let (durable_end, high_watermark) = (self.durable_end, self.high_watermark);
         change(self);
-        if let Some(committed) = self.needed().map(|node| self.on_disk(node)).min() {
+        let by_quorum = self.committed_by_quorum();
+        let by_all = || self.needed().map(|node| self.on_disk(node)).min();
+        if let Some(committed) = by_quorum.or_else(by_all) {
             self.high_watermark = self.high_watermark.max(committed);
         }
         debug_assert_eq!(self.epoch(), leader_epoch);
         debug_assert!(self.state.partition_epoch >= partition_epoch, "{self:?}");
         debug_assert!(self.durable_end >= durable_end, "{self:?}");
         debug_assert!(self.high_watermark >= high_watermark, "{self:?}");
-        if self.high_watermark > high_watermark {
+        if self.high_watermark > high_watermark && by_quorum.is_none() {
             let has_committed = |node| self.on_disk(node) >= self.high_watermark;
             debug_assert!(self.needed().all(has_committed), "{self:?}");
         }
@@ -391,7 +415,8 @@ impl Leadership {
             debug_assert_eq!(proposed.leader_epoch, state.leader_epoch);
             debug_assert_eq!(proposed.partition_epoch, state.partition_epoch);
             debug_assert!(proposed.members().any(|member| member == node), "{self:?}");
-            debug_assert!(proposed.members().ne(state.isr.iter().copied()), "{self:?}");
+            let changes_isr = proposed.members().ne(state.isr.iter().copied());
+            debug_assert!(changes_isr || self.quorum.is_some(), "{self:?}");
         }
     }
 }
