@@ -155,6 +155,10 @@ impl Leadership {
             return;
         }
         let before = self.followers.get(&follower);
+        if before.is_some_and(|before| before.registered > registered) {
+            // A delayed report of a crashed process may include records that the follower has lost since.
+            return;
+        }
         let same_process = before.filter(|before| before.registered == registered);
         let known = Follower {
             verified_at: same_process.map_or(self.high_watermark, |before| before.verified_at),
