@@ -5,8 +5,11 @@
 //! After every step the tests check that records which consumers have read do not change, that a leader of a later epoch has
 //! every acknowledged record, and that only one leader acknowledges in an epoch. Then each rule is disabled in turn, and the
 //! check must fail.
+//!
+//! The module `quorum` does the same for commits by quorum.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
+mod quorum;
 mod world;
 
 use std::collections::HashSet;
