@@ -11,6 +11,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::commit_rules::CommitRules;
 use crate::mirror::{Mirror, Mirrored};
 use crate::record::{
     BrokerLife, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionState,
@@ -196,6 +197,8 @@ pub struct MetadataImage {
     verdicts: Verdicts,
     /// A parsed copy of another part.
     pub(crate) replica_flags: ReplicaFlags,
+    /// A parsed copy of a third part.
+    pub(crate) commit_rules: CommitRules,
 }
 
 /// The name of a topic in metrics, where `a.b` and `a_b` are equal. `None` if no other name can collide with it.
@@ -695,6 +698,7 @@ impl MetadataImage {
         if verdicts::is_owner(resource) {
             self.verdicts.apply(name, value);
             self.replica_flags.apply(name, value);
+            self.commit_rules.apply(name, value);
         }
         match resource {
             ConfigResource::Topic(topic) => {

@@ -20,6 +20,8 @@
 
 pub mod before_raft;
 pub mod checksum;
+#[doc(hidden)]
+pub mod commit_rules;
 pub mod configs;
 pub mod image;
 pub mod mirror;

@@ -74,6 +74,10 @@ pub const VOTES_VERSION: u32 = 14;
 /// The first version whose nodes obey `dlog.deletion.protection`. The rule of [`SECURITY_VERSION`] applies to that setting.
 pub(crate) const DELETION_PROTECTION_VERSION: u32 = 14;
 
+/// The first version whose nodes obey commit rules. The rule of [`SECURITY_VERSION`] applies to `dlog.commit=quorum`.
+#[doc(hidden)]
+pub const QUORUM_VERSION: u32 = 14;
+
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {

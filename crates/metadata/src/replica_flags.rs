@@ -1,4 +1,4 @@
-//! Flags on single replicas, for [elections after a crash](dlog_replication::election).
+//! Flags on single replicas, for [elections after a crash](dlog_replication::election) and for commits by quorum.
 //!
 //! They are stored beside the [verdicts], as one setting for each flag and node. Its value is JSON that maps topic
 //! ids to partition indexes. Earlier releases keep these settings and ignore them.
@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dlog_replication::PartitionState;
+use dlog_replication::quorum::Requests;
 use uuid::Uuid;
 
 use crate::image::MetadataImage;
@@ -24,14 +26,34 @@ pub enum Flag {
     Unverified,
     /// A timed election took place without the replica, which therefore saves the records that it has to truncate.
     MissedElection,
+    /// The replica is in the ISR of a partition that commits by quorum, and is known to have lost its log. It is also unverified.
+    #[doc(hidden)]
+    LostLog,
+    /// The controller has asked the leader to remove the replica from the ISR.
+    #[doc(hidden)]
+    Evicted,
+    /// The controller has asked the leader to hand over the partition to the replica.
+    #[doc(hidden)]
+    Successor,
 }
 
 impl Flag {
+    const ALL: [Self; 5] = [
+        Self::Unverified,
+        Self::MissedElection,
+        Self::LostLog,
+        Self::Evicted,
+        Self::Successor,
+    ];
+
     /// The name of the setting is this text and the node id.
     fn prefix(self) -> &'static str {
         match self {
             Self::Unverified => "unverified.",
             Self::MissedElection => "missed-election.",
+            Self::LostLog => "lost-log.",
+            Self::Evicted => "evicted.",
+            Self::Successor => "successor.",
         }
     }
 }
@@ -100,6 +122,41 @@ impl ReplicaFlags {
         }
     }
 
+    /// The controller's requests to the leader of a partition in this state.
+    #[doc(hidden)]
+    pub fn requests(&self, key: PartitionKey, state: &PartitionState) -> Requests {
+        let flagged = |flag| {
+            state
+                .isr
+                .iter()
+                .copied()
+                .filter(move |it| self.has(flag, *it, key))
+        };
+        let mut evicted = BTreeSet::new();
+        evicted.extend(flagged(Flag::Evicted));
+        Requests {
+            evicted,
+            successor: flagged(Flag::Successor).next(),
+        }
+    }
+
+    /// Replaces the requests to the leader of a partition in this state.
+    #[doc(hidden)]
+    pub fn set_requests(&mut self, key: PartitionKey, state: &PartitionState, requests: &Requests) {
+        for node in state.isr.iter().copied() {
+            for (flag, is_set) in [
+                (Flag::Evicted, requests.evicted.contains(&node)),
+                (Flag::Successor, requests.successor == Some(node)),
+            ] {
+                if is_set {
+                    self.set(flag, node, key);
+                } else {
+                    self.clear(flag, node, key);
+                }
+            }
+        }
+    }
+
     /// The records that replace the flags stored in `image` with these.
     pub fn records(&self, image: &MetadataImage) -> Vec<MetadataRecord> {
         let stored = &image.replica_flags.0;
@@ -119,7 +176,7 @@ impl ReplicaFlags {
 
     /// Applies a changed setting.
     pub(crate) fn apply(&mut self, name: &str, value: Option<&str>) {
-        for flag in [Flag::Unverified, Flag::MissedElection] {
+        for flag in Flag::ALL {
             if let Some(Ok(node)) = name.strip_prefix(flag.prefix()).map(str::parse) {
                 match value.and_then(|json| serde_json::from_str(json).ok()) {
                     Some(partitions) => self.0.insert((flag, node), partitions),

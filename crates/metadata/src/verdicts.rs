@@ -5,6 +5,8 @@
 //! They are stored as settings of a broker that does not exist, like the [keys of sessions](crate::session_keys). Earlier releases
 //! keep such records and never use them, so a node can go back to these releases.
 
+use std::fmt::Display;
+
 use dlog_replication::Rank;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
@@ -181,15 +183,15 @@ pub fn set_demoted(node: i32, is_demoted: bool) -> MetadataRecord {
     record(DEMOTED_PREFIX, node, is_demoted.then(|| "true".to_owned()))
 }
 
-/// Whether the settings of a resource are verdicts, demotions and [replica flags](crate::replica_flags).
+/// Whether the settings of a resource are verdicts, demotions, commit rules and [replica flags](crate::replica_flags).
 pub fn is_owner(resource: &ConfigResource) -> bool {
     *resource == ConfigResource::Broker(OWNER)
 }
 
-pub(crate) fn record(prefix: &str, node: i32, value: Option<String>) -> MetadataRecord {
+pub(crate) fn record(prefix: &str, id: impl Display, value: Option<String>) -> MetadataRecord {
     MetadataRecord::ConfigChanged {
         resource: ConfigResource::Broker(OWNER),
-        name: format!("{prefix}{node}"),
+        name: format!("{prefix}{id}"),
         value,
     }
 }

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::image::{Configs, MetadataImage};
 use crate::record::{
-    CONDITION_VERSION, DELETION_PROTECTION_VERSION, SCHEMA_CHECK_VERSION, TIERING_VERSION,
+    CONDITION_VERSION, DELETION_PROTECTION_VERSION, QUORUM_VERSION, SCHEMA_CHECK_VERSION,
+    TIERING_VERSION,
 };
 use crate::schemas_topic::SchemaCheck;
 
@@ -57,7 +58,7 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All topic settings, by name.
 pub static TOPIC_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let further = [TAKES_DEAD_LETTERS, DELETION_PROTECTION];
+    let further = [TAKES_DEAD_LETTERS, DELETION_PROTECTION, COMMIT];
     let mut all = [TopicValues::DEFS, &further, UNSERVED].concat();
     all.sort_unstable_by_key(|def| def.name);
     all
@@ -96,6 +97,37 @@ pub fn is_deletion_protected(own: &Configs) -> bool {
     value.is_some_and(|value| is_true(value))
 }
 
+/// Like [`TAKES_DEAD_LETTERS`], this setting is not part of [`TopicValues`].
+const COMMIT: ConfigDef = setting(
+    Section::Topics,
+    ("dlog.commit", ConfigKind::String),
+    Some("all"),
+    OneOf(&["all", "quorum"]),
+    Some("dlog.commit"),
+    "Replicas that must sync a record before it is committed: `all` in-sync replicas, or a `quorum`, which is a majority of them \
+     and at least min.insync.replicas. Topics that acknowledge records before syncing them always use `all`.",
+);
+
+/// Whether the effective value of `dlog.commit` is `quorum`. `own` has the settings that were set on the topic.
+#[doc(hidden)]
+pub fn asks_for_quorum(
+    own: &Configs,
+    image: &MetadataImage,
+    node_id: i32,
+    statics: &StaticConfigs,
+) -> bool {
+    let resolved = resolve_topic(&COMMIT, Some(own), image, node_id, statics);
+    resolved
+        .value()
+        .is_some_and(|value| is_quorum_setting(COMMIT.name, value))
+}
+
+/// Whether this setting of a topic or broker is `dlog.commit=quorum`.
+#[doc(hidden)]
+pub fn is_quorum_setting(name: &str, value: &str) -> bool {
+    name == COMMIT.name && value.trim() == "quorum"
+}
+
 fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")
 }
@@ -131,6 +163,9 @@ pub fn needed_version(name: &str, value: &str) -> Option<u32> {
     }
     if name == DELETION_PROTECTION.name && is_true(value) {
         return Some(DELETION_PROTECTION_VERSION);
+    }
+    if is_quorum_setting(name, value) {
+        return Some(QUORUM_VERSION);
     }
     asks_for_conditions(name, value).then_some(CONDITION_VERSION)
 }

@@ -193,6 +193,7 @@ mod tests {
     fn fields_are_called_like_their_settings_and_hold_their_defaults() {
         let tables = [
             ServerValues::rows(),
+            VoterValues::rows(),
             MirrorValues::rows(),
             ClientValues::rows(),
             SecurityValues::rows(),

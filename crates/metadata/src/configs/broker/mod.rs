@@ -21,6 +21,7 @@ mod topics;
 mod transactions;
 mod unserved;
 mod upkeep;
+mod voters;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -48,6 +49,7 @@ pub use tokens::TokenValues;
 pub use topics::NewTopicValues;
 pub use transactions::TransactionValues;
 pub use upkeep::UpkeepValues;
+pub use voters::VoterValues;
 
 /// A row of a table of broker settings.
 const fn setting(
@@ -131,6 +133,7 @@ impl Default for BrokerValues {
 pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
     let mut all = [
         ServerValues::DEFS,
+        VoterValues::DEFS,
         ClientValues::DEFS,
         SecurityValues::DEFS,
         TokenValues::DEFS,
