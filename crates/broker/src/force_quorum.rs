@@ -2,7 +2,7 @@
 //!
 //! Only an operator can decide on this. The lost controllers may have committed changes that this node never received,
 //! and if they return with their old folders, there are two clusters. *The node's partitions are not changed. A replica
-//! that was in sync has all acknowledged records.* A node that stopped in order left the in-sync replicas at that
+//! that was in sync has all acknowledged records, unless the partition commits by quorum.* A node that stopped in order left the in-sync replicas at that
 //! moment. It still leads partitions whose later in-sync replicas are all lost.
 //!
 //! Lost nodes that return after all, or that were restored from backups, find out that their quorum was replaced, and
@@ -12,12 +12,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use dlog_broker_cluster::moves::Changes;
 use dlog_broker_node::error::{BrokerError, Result};
 use dlog_broker_node::identity;
-use dlog_controller::{MetadataState, StoredMetadata, VoterId, elections};
+use dlog_broker_node::partitions::{PartitionKey, state_in};
+use dlog_controller::{MetadataState, StoredMetadata, VoterId};
 use dlog_env::Env;
 use dlog_metadata::record::PartitionState;
-use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage};
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
+use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, commit_rules};
+use dlog_replication::quorum::votes_needed;
 use dlog_storage::lock_dir;
 
 use crate::startup;
@@ -34,37 +38,33 @@ struct Survivor {
 impl Survivor {
     /// Whether the node was in sync until it stopped in order, and all later in-sync replicas are lost. Records that
     /// they acknowledged after the stop are lost with them, and no other node has more records than this one.
-    fn has_newest_records(&self, topic: &TopicImage, now: &PartitionState) -> bool {
-        let index = topic
-            .partitions
-            .iter()
-            .position(|one| std::ptr::eq(one, now));
-        let before = self
-            .before_stop
-            .as_ref()
-            .zip(index)
-            .and_then(|(image, index)| {
-                let topic = image.topic_by_id(topic.id)?;
-                topic.partitions.get(index)
-            });
-        let was_in_sync = before.is_some_and(|before| before.isr.contains(&self.node));
+    fn has_newest_records(&self, key: PartitionKey, now: &PartitionState) -> bool {
+        let before = self.before_stop.as_ref().and_then(|it| state_in(it, key));
+        let was_in_sync = before.is_some_and(|(_, before)| before.isr.contains(&self.node));
         was_in_sync && now.replicas.contains(&self.node) && now.isr.is_subset(&self.lost)
     }
-}
 
-/// The records that fence the lost nodes and change the partitions. Where this node is in sync, it has all acknowledged
-/// records, and leads alone.
-fn fence_lost_nodes(image: &MetadataImage, survivor: &Survivor) -> Vec<MetadataRecord> {
-    let own = survivor.node;
-    let others = image.brokers().filter(|broker| broker.node_id != own);
-    let fenced = others.map(|broker| MetadataRecord::BrokerLifeChanged {
-        node_id: broker.node_id,
-        epoch: broker.epoch,
-        life: BrokerLife::Fenced,
-    });
-    let partitions = elections::change_partitions(image, |topic, now| {
-        if survivor.has_newest_records(topic, now) {
+    /// The state of a partition in the new quorum.
+    fn next_state(
+        &self,
+        image: &MetadataImage,
+        key: PartitionKey,
+        now: &PartitionState,
+    ) -> PartitionState {
+        let own = self.node;
+        if self.has_newest_records(key, now) {
             return now.elect_unclean(|node| node == own);
+        }
+        if commit_rules::of(image, key).needs_votes(now) {
+            let has_log = |node: i32| !ReplicaFlags::of(image).has(Flag::LostLog, node, key);
+            let voters = now.isr.difference(&self.lost).filter(|it| has_log(**it));
+            // If enough members remain, their votes find all acknowledged records.
+            if voters.count() >= votes_needed(now.isr.len())
+                || !has_log(own)
+                || !now.isr.contains(&own)
+            {
+                return now.elect(|_| false);
+            }
         }
         if !now.isr.contains(&own) {
             return now.clone();
@@ -73,8 +73,34 @@ fn fence_lost_nodes(image: &MetadataImage, survivor: &Survivor) -> Vec<MetadataR
         others.fold(now.clone(), |state, lost| {
             state.registered(lost, true, |node| node == own).0
         })
+    }
+}
+
+/// The records that fence the lost nodes and change the partitions.
+fn fence_lost_nodes(image: &MetadataImage, survivor: &Survivor) -> Vec<MetadataRecord> {
+    let own = survivor.node;
+    let others = image.brokers().filter(|broker| broker.node_id != own);
+    let fenced = others.map(|broker| MetadataRecord::BrokerLifeChanged {
+        node_id: broker.node_id,
+        epoch: broker.epoch,
+        life: BrokerLife::Fenced,
     });
-    fenced.chain(partitions).collect()
+    let (mut changes, mut flags) = (Changes::default(), ReplicaFlags::of(image).clone());
+    for topic in image.topics() {
+        for (index, now) in (0..).zip(topic.partitions.iter()) {
+            let key = (topic.id, index);
+            let next = survivor.next_state(image, key, now);
+            if commit_rules::of(image, key).needs_votes(now) {
+                // If they return with acknowledged records that this node lacks, they save them.
+                for node in now.isr.difference(&next.isr) {
+                    flags.set(Flag::MissedElection, *node, key);
+                }
+            }
+            changes.add(topic, index, now, next);
+        }
+    }
+    let changes = changes.into_records();
+    fenced.chain(changes).chain(flags.records(image)).collect()
 }
 
 /// The result of a recovery: the node, and the partitions of its new quorum.
@@ -84,7 +110,8 @@ pub struct Recovered {
     pub node_id: i32,
     /// Number of partitions in which this node is in sync: it has all acknowledged records.
     pub whole: usize,
-    /// Partitions in which this node was in sync when it was stopped, and only lost nodes were after that.
+    /// Partitions in which this node was in sync when it was stopped, and only lost nodes were after that. Also those in which the
+    /// lost nodes could commit records by quorum without it.
     pub until_stop: Vec<String>,
     /// Partitions that other nodes have, or in which this node was behind. They have no leader until their in-sync
     /// replicas return, or an operator elects another replica.
@@ -203,13 +230,14 @@ pub fn force_quorum(env: &Env, data_dir: &Path, newer_is_lost: bool) -> Result<R
         waiting: Vec::new(),
     };
     for topic in image.topics() {
-        let before = state.image.topic_by_id(topic.id);
-        for (index, now) in topic.partitions.iter().enumerate() {
-            let name = || format!("{}-{index}", topic.name);
-            let before = before.and_then(|topic| topic.partitions.get(index));
-            if !now.isr.contains(&voter.node) {
+        for (index, now) in (0..).zip(topic.partitions.iter()) {
+            let (name, key) = (|| format!("{}-{index}", topic.name), (topic.id, index));
+            let rule = commit_rules::of(&image, key);
+            let had_all =
+                |it: &PartitionState| it.isr.contains(&voter.node) && !rule.needs_votes(it);
+            if !now.isr.contains(&voter.node) || rule.needs_votes(now) {
                 recovered.waiting.push(name());
-            } else if before.is_some_and(|before| before.isr.contains(&voter.node)) {
+            } else if state_in(&state.image, key).is_some_and(|(_, before)| had_all(before)) {
                 recovered.whole += 1;
             } else {
                 recovered.until_stop.push(name());

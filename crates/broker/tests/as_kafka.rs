@@ -595,6 +595,7 @@ async fn a_setting_that_kafka_lacks_is_not_copied_to_it() {
         own.map(|it| &*it.name).collect::<Vec<_>>(),
         [
             "dlog.append.condition",
+            "dlog.commit",
             "dlog.deletion.protection",
             "dlog.flush",
             "dlog.remote.copy",

@@ -158,11 +158,23 @@ pub enum Fault {
     WaitAtIdleLeader,
     /// A heartbeat drops the partitions that its group asks it to initialize again.
     DroppedInitialization,
+    /// One vote elects the leader of a partition that commits by quorum.
+    SingleQuorumVote,
+    /// The controller appoints the leader of a partition that commits by quorum.
+    QuorumLeaderAppointed,
+    /// The controller removes members from the ISR of a partition that commits by quorum.
+    ControllerShrinksQuorum,
+    /// A member that has lost its log votes like one that has only crashed.
+    LostLogVotes,
+    /// A topic that stops committing by quorum does not wait for its trailing members.
+    ImmediateSwitch,
+    /// A majority commits records of earlier leader epochs.
+    QuorumOfEarlierEpoch,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 76] = [
+    pub const ALL: [Self; 82] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -239,6 +251,12 @@ impl Fault {
         Self::UnreservedLastAttempt,
         Self::WaitAtIdleLeader,
         Self::DroppedInitialization,
+        Self::SingleQuorumVote,
+        Self::QuorumLeaderAppointed,
+        Self::ControllerShrinksQuorum,
+        Self::LostLogVotes,
+        Self::ImmediateSwitch,
+        Self::QuorumOfEarlierEpoch,
     ];
 }
 

@@ -72,6 +72,9 @@ pub struct Snapshot {
     pub conditions: BTreeMap<i32, Condition>,
     /// The unrepaired damage and the recent storage faults of the nodes that have any, by id. [`Snapshot::new`] leaves this empty.
     pub storage_faults: BTreeMap<i32, Vec<String>>,
+    /// The most committed records that an in-sync replica of a node lacks, by id. [`Snapshot::new`] leaves this empty.
+    #[doc(hidden)]
+    pub isr_lags: BTreeMap<i32, i64>,
     /// The topics, by name.
     pub topics: Vec<TopicSummary>,
     /// The groups, by name.

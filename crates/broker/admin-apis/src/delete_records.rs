@@ -143,6 +143,13 @@ fn delete_before(
         HIGH_WATERMARK => log.high_watermark(),
         offset => offset,
     };
+    if offset == log.high_watermark()
+        && offset > log.log_start_offset()
+        && !partition.may_delete_records()
+    {
+        // Clients retry this error. It ends when all followers have caught up with the new leader.
+        return Err(ResponseError::LeaderNotAvailable);
+    }
     let deleted = log.delete_records_before(offset);
     partition.notify_deletion();
     deleted.map_err(|error| storage_error_code(&error))

@@ -5,7 +5,9 @@
 //! *Nodes of older releases read and write these types during a rolling upgrade.* The documentation of `tests/messages`
 //! says which changes they bear; its samples show what they read.
 
+mod commit_rules;
 mod epochs;
+mod quorum;
 mod ranks;
 mod target;
 mod unverified;
@@ -372,6 +374,7 @@ impl Command {
         let epochs = epochs::RequiredEpochs::of(planner.image, self, &records);
         ranks::adjust(planner, self, &mut records);
         unverified::adjust(planner, self, &epochs, &mut records);
+        commit_rules::adjust(planner, &mut records);
         Ok((records, answer))
     }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use dlog_broker_node::partitions::{PartitionKey, state_in};
 use dlog_controller::elections;
 use dlog_metadata::MetadataImage;
+use dlog_metadata::commit_rules::{self, CommitRule};
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{self, Flag, ReplicaFlags};
 use dlog_metadata::{MetadataRecord, TopicImage};
-use dlog_replication::IsrChange;
+use dlog_replication::{IsrChange, quorum};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,6 +26,41 @@ pub struct IsrProposal {
     pub partition: i32,
     /// The change that its leader proposes.
     pub change: IsrChange,
+    /// The member to which the leader hands over a partition that commits by quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<i32>,
+}
+
+impl IsrProposal {
+    pub(crate) fn key(&self) -> PartitionKey {
+        (self.topic, self.partition)
+    }
+
+    /// Whether the partition has not changed since the proposal.
+    pub(crate) fn is_current(&self, image: &MetadataImage) -> bool {
+        state_in(image, self.key())
+            .is_some_and(|(_, now)| now.partition_epoch == self.change.partition_epoch)
+    }
+}
+
+/// The epoch of a node's registration, if the node serves. Only such nodes may join an ISR or lead.
+fn registration(image: &MetadataImage, node: i32) -> Option<i64> {
+    let broker = image.broker(node).filter(|_| image.is_active(node));
+    broker.map(|broker| broker.epoch)
+}
+
+/// Decides on a proposal for a partition whose rule is not [`CommitRule::All`]. See [`quorum::accept`].
+pub(crate) fn decide_by_quorum(
+    planner: &Planner<'_>,
+    topic: &TopicImage,
+    now: &PartitionState,
+    leader: i32,
+    proposal: &IsrProposal,
+) -> Option<(PartitionState, bool)> {
+    let proposed = (leader, &proposal.change, proposal.successor);
+    quorum::accept(now, proposed, planner.min_insync(topic, now), |node| {
+        registration(planner.image, node)
+    })
 }
 
 /// Changes a partition to the state that `next` returns. Returns whether it changed.
@@ -51,15 +87,14 @@ pub(crate) fn change(
     proposals: &[IsrProposal],
 ) -> (Vec<MetadataRecord>, Vec<usize>) {
     let image = planner.image;
-    // Only brokers that could lead may join.
-    let registration = |node| {
-        let broker = image.broker(node).filter(|_| image.is_active(node));
-        broker.map(|broker| broker.epoch)
-    };
+    let registration = |node| registration(image, node);
     let (mut changes, mut refused) = (Changes::default(), Vec::new());
     for (at, proposal) in proposals.iter().enumerate() {
-        let key = (proposal.topic, proposal.partition);
+        let key = proposal.key();
         let is_changed = change_one(planner, &mut changes, key, |topic, now| {
+            if commit_rules::of(image, key) != CommitRule::All {
+                return decide_by_quorum(planner, topic, now, leader, proposal).map(|it| it.0);
+            }
             let min_insync = planner.min_insync(topic, now);
             now.after_proposal(leader, &proposal.change, min_insync, registration)
         });
@@ -194,6 +229,7 @@ mod tests {
                 partition_epoch: 0,
                 isr: vec![(1, 1), (2, 2)],
             },
+            successor: None,
         }];
         // Node 2 serves from the second request on.
         for _ in 0..2 {

@@ -30,6 +30,7 @@ pub mod disk_check;
 mod fencings;
 mod forwarding;
 pub mod frames;
+mod hand_over;
 pub mod health;
 mod isr;
 mod links;
@@ -57,6 +58,7 @@ mod status_inputs;
 pub mod supervisor;
 pub mod text;
 pub mod tiering_commands;
+mod voters;
 pub mod voting;
 pub mod waiting;
 pub mod watchdog;
@@ -247,6 +249,7 @@ impl Cluster {
             tokio::time::sleep(STOP_TIMEOUT).await;
         };
         let audited = audit::Audited::of(&command, &self.image());
+        let awaited = hand_over::Awaited::of(&command);
         let result = tokio::select! {
             biased;
             answer = self.submit_with_retries(command) => answer,
@@ -257,6 +260,9 @@ impl Cluster {
         };
         if let Some(audited) = audited {
             audited.log(&result);
+        }
+        if let Some(awaited) = awaited.filter(|_| result.is_ok()) {
+            awaited.wait(self).await;
         }
         result
     }

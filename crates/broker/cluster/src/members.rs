@@ -1,5 +1,5 @@
-//! The members of the metadata quorum. Every node takes part in Raft, and gets the metadata that way. One node votes,
-//! or three do in a cluster of three or more; the others are learners.
+//! The members of the metadata quorum. Every node takes part in Raft, and gets the metadata that way. Some nodes
+//! vote (see `voters`); the others are learners.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,6 @@ use super::message::{Joining, PeerAnswer};
 use super::plan::check_reader;
 use super::{Cluster, Links, PeerRequest, address_in, ask};
 use crate::bootstrap::ANSWER_TIMEOUT;
-
-/// Number of voters in a cluster with at least as many nodes.
-const VOTERS: usize = 3;
 
 /// Admits a node with an empty data folder.
 pub async fn join(cluster: &Cluster, joining: &Joining) -> PeerAnswer {
@@ -167,56 +164,5 @@ pub(crate) fn voters_after_interruption(
         [_, new] if new.contains(&leader) => Some(new.clone()),
         [old, _] => Some(old.clone()),
         _ => None,
-    }
-}
-
-/// The new voters, if they should change: there are too few, or lost ones among them, and enough other nodes have
-/// caught up.
-pub(crate) fn next_voters(
-    voters: &BTreeSet<VoterId>,
-    lost: &BTreeSet<VoterId>,
-    up_to_date: &BTreeSet<VoterId>,
-) -> Option<BTreeSet<VoterId>> {
-    if voters.len() >= VOTERS && lost.is_empty() {
-        return None;
-    }
-    let stay = voters.iter().filter(|node| !lost.contains(node));
-    // From one to three at once: two voters are less available than one.
-    let others = up_to_date.iter().filter(|node| !voters.contains(node));
-    let next: BTreeSet<_> = stay.chain(others).copied().take(VOTERS).collect();
-    (next.len() == VOTERS).then_some(next)
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    #[test]
-    fn one_node_votes_and_then_three_do() {
-        let nodes = |ids: &[i32]| -> BTreeSet<VoterId> {
-            let voter = |node: &i32| VoterId {
-                node: *node,
-                directory: Uuid::from_u128(9),
-            };
-            ids.iter().map(voter).collect()
-        };
-        let next = |voters: &[i32], lost: &[i32], up_to_date: &[i32]| {
-            next_voters(&nodes(voters), &nodes(lost), &nodes(up_to_date))
-        };
-        assert_eq!(next(&[1], &[], &[1, 2]), None);
-        assert_eq!(next(&[2], &[], &[1, 2, 3, 4]), Some(nodes(&[1, 2, 3])));
-        assert_eq!(next(&[1, 2, 3], &[], &[1, 2, 3, 4]), None);
-        assert_eq!(next(&[1, 3], &[], &[1, 3, 4]), Some(nodes(&[1, 3, 4])));
-        assert_eq!(
-            next(&[1, 2, 3], &[2], &[1, 3]),
-            None,
-            "no other node has caught up"
-        );
-        assert_eq!(
-            next(&[1, 2, 3], &[2], &[1, 3, 4, 5]),
-            Some(nodes(&[1, 3, 4]))
-        );
     }
 }

@@ -46,11 +46,11 @@ pub type Each = Vec<Result<(), (i16, String)>>;
 
 /// Changes of partitions, which become a record for each topic.
 #[derive(Default)]
-pub(crate) struct Changes(BTreeMap<uuid::Uuid, Vec<PartitionChange>>);
+pub struct Changes(BTreeMap<uuid::Uuid, Vec<PartitionChange>>);
 
 impl Changes {
     /// Adds the new state of a partition. Returns whether it differs from `now`.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         topic: &TopicImage,
         index: i32,
@@ -66,7 +66,8 @@ impl Changes {
         is_new
     }
 
-    pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
+    /// One record for each topic with changes.
+    pub fn into_records(self) -> Vec<MetadataRecord> {
         let records = self.0.into_iter();
         let record = |(topic_id, partitions)| MetadataRecord::PartitionsChanged {
             topic_id,

@@ -6,14 +6,16 @@ use std::fmt;
 use dlog_backup::recovered_metadata::{PROBE_TOPIC, is_internal};
 use dlog_controller::elections::MinInsync;
 use dlog_metadata::record::PartitionState;
-use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, verdicts};
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
+use dlog_metadata::{BrokerLife, MetadataImage, TopicImage, commit_rules, verdicts};
+use dlog_replication::quorum::majority;
 use dlog_view::ReportIsr;
 use dlog_view::condition::ConditionReport;
 use dlog_view::replica_counts::{highest_factor, with_fewer_replicas};
 use serde::{Deserialize, Serialize};
 
 use crate::bracketed;
-use crate::message::Offline;
+use crate::message::{Offline, ToleratedFailures};
 use crate::plan::DEFAULT_REPLICAS;
 
 /// Maximum number of partitions that are named in an answer; the others are counted.
@@ -86,7 +88,7 @@ pub struct NodeStatus {
     pub replicas: usize,
     /// Partitions of which it has an in-sync replica.
     pub in_sync: usize,
-    /// Partitions of which it has all committed records, while it is down or lags.
+    /// Partitions in whose ISR it remains, while it is down or lags.
     #[serde(default)]
     pub eligible_leader: usize,
 }
@@ -145,8 +147,11 @@ pub(crate) fn status(
         below_minimum: Named::default(),
         behind: Named::default(),
         moving: Named::default(),
-        // The metadata do not contain this.
-        offline: Offline::default(),
+        // The other fields need the reports of the nodes.
+        offline: Offline {
+            tolerated_failures: Some(tolerated_failures(image, quorum, min_insync)),
+            ..Offline::default()
+        },
     };
     // Only the first partitions that need attention are named, so topics of users come before internal ones.
     let (own, made): (Vec<_>, Vec<_>) = image.topics().partition(|topic| is_internal(&topic.name));
@@ -259,11 +264,12 @@ pub fn reasons_to_keep(
         )];
     }
     let mut reasons = Vec::new();
-    let degraded = degraded_besides(image, quorum.controller, node);
+    let mut degraded = degraded_nodes(image, quorum.controller);
+    degraded.retain(|other| *other != node);
     let counts = |other: &&i32| **other != node && !degraded.contains(*other);
     let is_left = |other: &&i32| counts(other) && (quorum.is_there)(**other);
     let voters = quorum.voters;
-    let majority = voters.len() / 2 + 1;
+    let majority = majority(voters.len());
     if !quorum.has_majority {
         reasons.push(format!(
             "the metadata quorum has no majority: {majority} of its {} nodes must be running",
@@ -282,10 +288,9 @@ pub fn reasons_to_keep(
             if !now.isr.contains(&node) {
                 continue;
             }
-            let isr = (quorum.reported_isr)(topic, index, now);
-            let left = isr.in_sync.iter().filter(counts).count();
-            let needed = now.min_isr_size(min_insync(topic, now)).max(1);
-            if left < needed {
+            let (working, needed) =
+                working_replicas(image, quorum, min_insync, (topic, index), now);
+            if working.iter().filter(counts).count() < needed {
                 below.add(topic, index);
                 more_replicas.add(topic, now, needed, nodes);
             }
@@ -310,13 +315,59 @@ pub fn reasons_to_keep(
     reasons
 }
 
-/// The degraded nodes other than `node`.
-fn degraded_besides(image: &MetadataImage, controller: Option<i32>, node: i32) -> Vec<i32> {
+/// The in-sync replicas of a partition that have their log, and the number of them that it needs to accept `acks=all`.
+fn working_replicas(
+    image: &MetadataImage,
+    quorum: Quorum<'_>,
+    min_insync: MinInsync<'_>,
+    (topic, index): (&TopicImage, i32),
+    now: &PartitionState,
+) -> (Vec<i32>, usize) {
+    let key = (topic.id, index);
+    let mut working = (quorum.reported_isr)(topic, index, now).in_sync;
+    let mut needed = now.min_isr_size(min_insync(topic, now)).max(1);
+    if commit_rules::of(image, key).needs_votes(now) {
+        working.retain(|node| !ReplicaFlags::of(image).has(Flag::LostLog, *node, key));
+        needed = needed.max(majority(now.isr.len()));
+    }
+    (working, needed)
+}
+
+/// The failures that the cluster tolerates. A degraded node counts as failed.
+fn tolerated_failures(
+    image: &MetadataImage,
+    quorum: Quorum<'_>,
+    min_insync: MinInsync<'_>,
+) -> ToleratedFailures {
+    let degraded = degraded_nodes(image, quorum.controller);
+    let is_healthy = |node: &&i32| (quorum.is_there)(**node) && !degraded.contains(*node);
+    let mut weakest = None;
+    for topic in image.topics().filter(|topic| is_of_clients(topic)) {
+        for (index, now) in (0..).zip(topic.partitions.iter()) {
+            let (working, needed) =
+                working_replicas(image, quorum, min_insync, (topic, index), now);
+            let spare = working
+                .iter()
+                .filter(is_healthy)
+                .count()
+                .saturating_sub(needed);
+            let candidate = (spare, is_internal(&topic.name), &topic.name, index);
+            weakest = Some(weakest.map_or(candidate, |it| candidate.min(it)));
+        }
+    }
+    let voters = quorum.voters.iter().filter(is_healthy).count();
+    let spare_voters = voters.saturating_sub(majority(quorum.voters.len()));
+    ToleratedFailures {
+        voters: if quorum.has_majority { spare_voters } else { 0 },
+        partitions: weakest.map(|(spare, _, topic, index)| (spare, format!("{topic}-{index}"))),
+    }
+}
+
+fn degraded_nodes(image: &MetadataImage, controller: Option<i32>) -> Vec<i32> {
     if !verdicts::are_in_force(image, controller) {
         return Vec::new();
     }
-    let is_degraded =
-        |other: &i32| *other != node && verdicts::degraded_for(image, *other).is_some();
+    let is_degraded = |node: &i32| verdicts::degraded_for(image, *node).is_some();
     let nodes = image.brokers().map(|broker| broker.node_id);
     nodes.filter(is_degraded).collect()
 }
@@ -459,6 +510,40 @@ mod tests {
             });
             assert!(reasons[0].ends_with(&expected), "{reasons:?}");
         }
+    }
+
+    #[test]
+    fn the_weakest_partition_and_the_voters_limit_the_tolerated_failures() {
+        let tolerated = |replicas: &[i32], gone: &[i32]| {
+            let partitions = [&[1, 2, 3], replicas].map(|it| PartitionState::new(it.to_vec()));
+            let image = image(partitions.into(), &[1, 2, 3]);
+            let found = with_quorum(true, gone, |it| tolerated_failures(&image, it, TWO));
+            (found.total(), found.voters, found.partitions.unwrap().1)
+        };
+        assert_eq!(tolerated(&[1, 2, 3], &[]), (1, 1, "t-0".to_owned()));
+        assert_eq!(tolerated(&[1, 2], &[]), (0, 1, "t-1".to_owned()));
+        assert_eq!(tolerated(&[1, 2, 3], &[3]), (0, 0, "t-0".to_owned()));
+    }
+
+    #[test]
+    fn a_quorum_needs_a_majority_of_members_that_have_their_log() {
+        let one: MinInsync<'_> = &|_, _| 1;
+        let mut image = image(vec![PartitionState::new(vec![1, 2, 3])], &[1, 2, 3]);
+        let spare = |image: &MetadataImage| {
+            let found = with_quorum(true, &[], |it| tolerated_failures(image, it, one));
+            let reasons = with_quorum(true, &[], |it| reasons_to_keep(image, it, 1, one));
+            (found.partitions.unwrap().0, reasons.is_empty())
+        };
+        assert_eq!(spare(&image), (2, true));
+        let id = image.topic("t").unwrap().id;
+        let rule = commit_rules::TopicRule::Quorum;
+        apply(&mut image, [commit_rules::record(id, Some(&rule))]);
+        assert_eq!(spare(&image), (1, true));
+        let mut flags = ReplicaFlags::default();
+        flags.set(Flag::LostLog, 3, (id, 0));
+        let records = flags.records(&image);
+        apply(&mut image, records);
+        assert_eq!(spare(&image), (0, false));
     }
 
     #[test]

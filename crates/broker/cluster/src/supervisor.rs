@@ -1,11 +1,11 @@
-//! The controller's own tasks: it fences brokers that do not answer, admits those that are back, has three nodes vote,
+//! The controller's own tasks: it fences brokers that do not answer, admits those that are back, chooses the voters,
 //! and adds and spreads replicas when the cluster has grown.
 //!
 //! Every node runs this, but it has an effect only on the controller. The end of a process is noticed at once, since
 //! its machine refuses connections. A machine that fell silent is noticed by the heartbeats of Raft that it does not
 //! answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +25,7 @@ use super::moves::Election;
 use super::plan::budget::NO_ROOM;
 use super::process_exit::ProcessWatcher;
 use super::restorers::Restorers;
+use super::voters::{Candidate, next_voters};
 use super::{Answer, Cluster, Command, PeerAnswer, address_in, disk_budget, members};
 
 /// Interval of the checks.
@@ -360,7 +361,7 @@ async fn record_addresses(cluster: &Cluster) {
     }
 }
 
-/// Changes the voters when an earlier change was interrupted, when there are too few, or when some have been down for long.
+/// Changes the voters when an earlier change was interrupted, when the cluster has changed, or when some have been down for long.
 async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
     let controller = &cluster.controller;
     let voters = controller.voters();
@@ -372,17 +373,28 @@ async fn change_quorum(cluster: &Cluster, last_answers: &LastAnswers) {
         };
         **voter != controller.voter() && last_answers.silent_for(**voter) > time_limit
     };
-    let lost: BTreeSet<_> = voters.iter().filter(is_lost).copied().collect();
-    let up_to_date: BTreeSet<_> = controller
-        .up_to_date()
-        .into_iter()
-        .filter(|voter| *voter == controller.voter() || last_answers.is_answering(*voter))
-        .filter(|voter| degraded_for(&image, voter.node).is_none())
+    let mut healthy = controller.up_to_date();
+    healthy.retain(|it| {
+        (*it == controller.voter() || last_answers.is_answering(*it))
+            && degraded_for(&image, it.node).is_none()
+            && image
+                .broker(it.node)
+                .is_none_or(|broker| !broker.is_leaving)
+    });
+    let candidates = voters.union(&healthy).filter(|it| !is_lost(it));
+    let candidates: Vec<_> = candidates
+        .map(|id| Candidate {
+            id: *id,
+            rack: image.broker(id.node).and_then(|it| it.rack.as_deref()),
+            is_healthy: healthy.contains(id),
+        })
         .collect();
+    let limit = cluster.settings.now().voters.dlog_controller_voters as usize;
     let state = controller.state();
     let interrupted =
         members::voters_after_interruption(state.membership.get_joint_config(), controller.voter());
-    let Some(next) = interrupted.or_else(|| members::next_voters(&voters, &lost, &up_to_date))
+    let Some(next) =
+        interrupted.or_else(|| next_voters(&voters, &candidates, controller.voter(), limit))
     else {
         return;
     };

@@ -1,4 +1,4 @@
-//! The controller collects votes for the partitions that have no leader and an unverified replica.
+//! The controller collects votes for the partitions that have no leader, and an unverified replica or a quorum rule.
 //!
 //! A round sends one request to each node, and commits all its results as one metadata entry.
 
@@ -10,14 +10,18 @@ use dlog_broker_node::partitions::{Partitions, state_in};
 use dlog_env::task::BoxFuture;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
-use dlog_metadata::{BrokerLife, MetadataImage};
-use futures_util::future::join_all;
+use dlog_metadata::{BrokerLife, MetadataImage, commit_rules, verdicts};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
 use super::message::votes::{NodeVotes, PartitionEpoch, VotingRound};
 use super::{Cluster, Command, PeerAnswer, PeerRequest, Purpose};
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for which a round waits for degraded nodes after all others have responded.
+const DEGRADED_VOTE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The pause between two rounds doubles from the first value to the second while the metadata stays the same.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -32,11 +36,22 @@ pub(crate) type OwnPartitions = Box<dyn Fn() -> Option<Arc<Partitions>> + Send +
 /// The partitions that need an election by votes, and have a running ISR member.
 fn open_elections(image: &MetadataImage) -> BTreeMap<PartitionEpoch, &PartitionState> {
     let unverified = ReplicaFlags::of(image).replicas(Flag::Unverified);
-    let open = unverified.filter_map(|(_, key)| {
-        let (_, now) = state_in(image, key)?;
-        let is_open = now.leader.is_none() && now.isr.iter().any(|node| image.is_active(*node));
-        is_open.then_some((PartitionEpoch(key.0, key.1, now.leader_epoch), now))
+    let by_quorum = commit_rules::topics(image).filter_map(|id| image.topic_by_id(id));
+    let by_quorum = by_quorum.flat_map(|topic| {
+        let leaderless = (0..)
+            .zip(topic.partitions.iter())
+            .filter(|(_, now)| now.leader.is_none());
+        let keys = leaderless.map(|(index, now)| ((topic.id, index), now));
+        keys.filter_map(|(key, now)| commit_rules::of(image, key).needs_votes(now).then_some(key))
     });
+    let open = unverified
+        .map(|(_, key)| key)
+        .chain(by_quorum)
+        .filter_map(|key| {
+            let (_, now) = state_in(image, key)?;
+            let is_open = now.leader.is_none() && now.isr.iter().any(|node| image.is_active(*node));
+            is_open.then_some((PartitionEpoch(key.0, key.1, now.leader_epoch), now))
+        });
     let mut by_epoch = BTreeMap::new();
     by_epoch.extend(open);
     by_epoch
@@ -71,15 +86,25 @@ fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
 
 /// A message for each node that elections are waiting for.
 pub fn describe_waits(image: &MetadataImage) -> Vec<String> {
-    let mut counts = BTreeMap::<i32, usize>::new();
-    for now in open_elections(image).values() {
-        for node in now.settled().filter(|node| !image.is_active(*node)) {
-            *counts.entry(node).or_default() += 1;
+    let mut counts = BTreeMap::<(i32, bool), usize>::new();
+    for (partition, now) in open_elections(image) {
+        let is_by_quorum = commit_rules::of(image, partition.key()).needs_votes(now);
+        let has_vote = |node: &i32| !is_by_quorum || now.isr.contains(node);
+        for node in now
+            .settled()
+            .filter(|it| !image.is_active(*it) && has_vote(it))
+        {
+            *counts.entry((node, is_by_quorum)).or_default() += 1;
         }
     }
-    let describe = |(node, count): (i32, usize)| {
+    let describe = |((node, is_by_quorum), count): ((i32, bool), usize)| {
+        let enough = if is_by_quorum {
+            "a majority of the in-sync replicas"
+        } else {
+            "an undamaged in-sync replica"
+        };
         format!(
-            "{count} partition(s) are waiting for node {node} to compare logs after a crash. Start it; after dlog.election.wait.ms, an undamaged in-sync replica is enough"
+            "{count} partition(s) are waiting for node {node} to compare logs after a crash. Start it; after dlog.election.wait.ms, {enough} is enough"
         )
     };
     counts.into_iter().map(describe).collect()
@@ -153,10 +178,17 @@ pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> 
                     let limit = time_limit(&image, now, &responding, wait);
                     (*partition, open_since.has_lasted(partition, limit))
                 };
+                // A degraded node may be too slow for the first rounds. Later rounds show that its vote is needed.
+                let is_fresh = |it: &PartitionEpoch| !open_since.has_lasted(it, VOTE_TIMEOUT / 2);
+                let degraded_timeout = if open.keys().all(is_fresh) && !wait.is_zero() {
+                    DEGRADED_VOTE_TIMEOUT
+                } else {
+                    VOTE_TIMEOUT
+                };
                 let round = VotingRound {
                     partitions: open.iter().map(with_timeout).collect(),
                     long_down: long_down.map(|(node, _)| *node).collect(),
-                    responses: collect_votes(&cluster, &own, &image, &open).await,
+                    responses: collect_votes(&cluster, &own, &image, &open, degraded_timeout).await,
                 };
                 cluster.decide(&Command::ElectByVotes(round)).await;
                 log_timed_elections(&image, &cluster.image());
@@ -180,6 +212,7 @@ async fn collect_votes(
     own: &OwnPartitions,
     image: &MetadataImage,
     open: &BTreeMap<PartitionEpoch, &PartitionState>,
+    degraded_timeout: Duration,
 ) -> Vec<NodeVotes> {
     let mut requests = BTreeMap::<i32, Vec<PartitionEpoch>>::new();
     for (partition, now) in open {
@@ -187,7 +220,9 @@ async fn collect_votes(
             requests.entry(*node).or_default().push(*partition);
         }
     }
-    let responses = requests.into_iter().map(|(node, requested)| async move {
+    let is_healthy = |node: &i32| verdicts::degraded_for(image, *node).is_none();
+    let mut healthy_awaited = requests.keys().copied().filter(is_healthy).count();
+    let ask = async |node: i32, requested: Vec<PartitionEpoch>| {
         if node == cluster.identity.node_id {
             return Some(vote(cluster, &*own()?, &requested));
         }
@@ -199,8 +234,25 @@ async fn collect_votes(
             Ok(PeerAnswer::Votes(votes)) => Some(votes),
             _ => None,
         }
-    });
-    join_all(responses).await.into_iter().flatten().collect()
+    };
+    let ask = &ask;
+    let mut pending: FuturesUnordered<_> = requests
+        .into_iter()
+        .map(|(node, requested)| async move { (node, ask(node, requested).await) })
+        .collect();
+    let mut responses = Vec::new();
+    loop {
+        let limit = if healthy_awaited == 0 {
+            degraded_timeout
+        } else {
+            VOTE_TIMEOUT
+        };
+        let Ok(Some((node, votes))) = timeout(limit, pending.next()).await else {
+            return responses;
+        };
+        healthy_awaited -= usize::from(is_healthy(&node));
+        responses.extend(votes);
+    }
 }
 
 fn log_timed_elections(before: &MetadataImage, after: &MetadataImage) {

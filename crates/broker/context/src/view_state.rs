@@ -55,6 +55,8 @@ pub struct Answers {
     pub has_lost_majority: bool,
     /// See [`Snapshot::storage_faults`].
     pub storage_faults: BTreeMap<i32, Vec<String>>,
+    /// For each leader, the nodes that trail it. See [`Snapshot::isr_lags`].
+    pub isr_lags: BTreeMap<i32, Vec<(i32, i64)>>,
     /// When all nodes had answered or timed out for the last time.
     pub round_ended: Option<Instant>,
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use dlog_broker_node::partitions::{
-    HostedTopic, Partition, Standing, TopicSettings, TopicToOpen, directories,
+    CommitPolicy, HostedTopic, Partition, Standing, TopicSettings, TopicToOpen, directories,
 };
 use dlog_broker_node::tiering;
 use dlog_env::task::BoxFuture;
-use dlog_metadata::{MetadataImage, TopicImage, verdicts};
+use dlog_metadata::replica_flags::ReplicaFlags;
+use dlog_metadata::{MetadataImage, TopicImage, commit_rules, verdicts};
 use dlog_replication::ReplicaRole;
 use dlog_storage::Role;
 use dlog_storage::planted::{Fault, is_planted};
@@ -303,7 +304,12 @@ pub(crate) fn apply_role(
     let taken = match part {
         ReplicaRole::Lead => {
             let registered = image.broker(node).map_or(0, |own| own.epoch);
-            let led = partition.lead((node, registered), now, min_insync, &*state.cluster);
+            let policy = CommitPolicy {
+                min_insync,
+                rule: commit_rules::of(image, partition.key()),
+                requests: ReplicaFlags::of(image).requests(partition.key(), now),
+            };
+            let led = partition.lead((node, registered), now, policy, &*state.cluster);
             led.map(|next| state.replication.carry_out(partition, next))
         }
         ReplicaRole::Follow(leader) => {

@@ -228,7 +228,7 @@ impl Lane {
     fn delete_before(&self, offset: i64) -> Result<(), StorageError> {
         // Until the log has passed the source's start, its records may be the only copy.
         let is_due = self.log.log_start_offset() < offset && offset <= self.log.high_watermark();
-        if is_due {
+        if is_due && self.partition.may_delete_records() {
             debug_assert!(
                 self.slot.is_locked(),
                 "the lane deletes without the lock of a cut-over"
@@ -448,7 +448,8 @@ impl Lane {
             Gap::new(end, next, producer_ids)
         });
         let leaves_open = !producers().all(|id| gap.aborts(id));
-        if gap.search_offset().is_some() || leaves_open && self.log.high_watermark() < end {
+        let can_delete = self.log.high_watermark() >= end && self.partition.may_delete_records();
+        if gap.search_offset().is_some() || leaves_open && !can_delete {
             (self.gap, self.paused_until) = (Some(gap), Instant::now() + GAP_PAUSE);
             return Ok(false);
         }

@@ -1,6 +1,7 @@
 //! Replicas whose logs cannot be used, and disks that are full. Only the node itself knows of them, so a status request
 //! goes to all nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,8 +29,13 @@ pub fn here(state: &BrokerState) -> Offline {
         configuration_warnings: warnings::of_node(state),
         ..Offline::default()
     };
+    let mut isr_lags = BTreeMap::new();
     for topic in state.partitions.topics() {
         for partition in topic.partitions() {
+            for (node, records) in partition.isr_lags() {
+                let most = isr_lags.entry(node).or_insert(0);
+                *most = records.max(*most);
+            }
             if let Some(damage) = partition.first_damage()
                 && offline.damaged.len() < MAX_NAMED
             {
@@ -51,6 +57,7 @@ pub fn here(state: &BrokerState) -> Offline {
             }
         }
     }
+    offline.isr_lags.extend(isr_lags);
     offline
 }
 
@@ -78,6 +85,7 @@ pub async fn full_status(state: &Arc<BrokerState>) -> Status {
     offline.conditions = reports.collect();
     offline.missing_replicas = missing_replicas(&state.image());
     offline.waiting_elections = voting::describe_waits(&state.image());
+    offline.tolerated_failures = status.offline.tolerated_failures.clone();
     let of_cluster = warnings::of_cluster(state);
     offline.configuration_warnings.splice(..0, of_cluster);
     Status { offline, ..status }
@@ -85,7 +93,11 @@ pub async fn full_status(state: &Arc<BrokerState>) -> Status {
 
 /// The offline replicas and full disks of all nodes that answer.
 async fn everywhere(state: &Arc<BrokerState>) -> Offline {
-    let mut all = here(state);
+    let mut all = Offline {
+        // They are those of one leader.
+        isr_lags: Vec::new(),
+        ..here(state)
+    };
     let (cluster, image) = (&state.cluster, state.image());
     for (node, answer) in cluster
         .ask_others(&PeerRequest::Offline, PEER_TIMEOUT)

@@ -12,10 +12,15 @@ use dlog_broker_context::BrokerState;
 use dlog_broker_context::operator_messages::{Finding, Verified};
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_broker_hosting::repair::{checksum, peer_check};
+use dlog_broker_node::partitions::{Partition, Waiting};
+use dlog_metadata::commit_rules::{self, CommitRule};
 use dlog_metadata::record::PartitionState;
 use dlog_storage::StorageError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
+
+/// Longest wait for a follower that trails its leader.
+const CATCH_UP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub use dlog_broker_cluster::message::{Read, RecordRange, Sum};
 
@@ -30,6 +35,12 @@ pub async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
     if piece.to == Some(RecordRange::LOG_END) {
         let checked = peer_check::respond(state, &partition, piece.from).await;
         return checked.unwrap_or_else(|error| Read::Nothing(error.to_string()));
+    }
+    if let Some(to) = piece.to
+        && commit_rules::of(&state.image(), partition.key()) != CommitRule::All
+        && !has_caught_up(&partition, to).await
+    {
+        return Read::Nothing("it has not caught up with its leader".to_owned());
     }
     let read = state
         .run_blocking(move || checksum::of_range(&log, &piece))
@@ -48,6 +59,22 @@ pub async fn read_here(state: &Arc<BrokerState>, piece: RecordRange) -> Read {
         // Only a runtime that shuts down drops blocking work.
         Err(_) => Read::Nothing("the server is stopping".to_owned()),
     }
+}
+
+/// Waits briefly until a replica knows that the records before `end` are committed. Until then, a member of a quorum may lack them,
+/// or have records of a deposed leader at their offsets.
+async fn has_caught_up(partition: &Partition, end: i64) -> bool {
+    let waiting = Waiting::default();
+    let catching_up = async {
+        waiting.join(partition);
+        while partition.log().is_ok_and(|log| log.high_watermark() < end) {
+            waiting.changed().await;
+            waiting.join(partition);
+        }
+    };
+    tokio::time::timeout(CATCH_UP_TIMEOUT, catching_up)
+        .await
+        .is_ok()
 }
 
 /// The difference between a replica's `read` and its leader's (`right`), if there is one.

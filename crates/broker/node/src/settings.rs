@@ -14,7 +14,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::broker::{
-    self, BrokerValues, BudgetValues, IntegrityValues, TokenValues,
+    self, BrokerValues, BudgetValues, IntegrityValues, TokenValues, VoterValues,
 };
 use dlog_metadata::configs::group::{GroupSettings, GroupValues};
 use dlog_metadata::configs::topic::TopicValues;
@@ -46,6 +46,7 @@ pub struct CurrentSettings {
     /// The limits of memory.
     pub budgets: BudgetValues,
     pub integrity: IntegrityValues,
+    pub voters: VoterValues,
     /// Further settings for tokens and sign-on.
     pub tokens: TokenValues,
     /// The settings of permissions.
@@ -87,6 +88,7 @@ impl CurrentSettings {
             values,
             budgets: BudgetValues::given(&given),
             integrity: IntegrityValues::resolve(image, node_id, &given),
+            voters: VoterValues::resolve(image, node_id, &given),
             tokens: TokenValues::given(&given),
             any_group: Arc::new(any_group),
             groups: Mutex::default(),

@@ -7,14 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use dlog_broker_node::partitions::{PartitionKey, state_in};
 use dlog_broker_node::tiering;
 use dlog_controller::elections::LostData;
+use dlog_metadata::commit_rules::{self, CommitRule};
 use dlog_metadata::record::{PartitionState, VOTES_VERSION};
 use dlog_metadata::replica_flags::{self, Flag, ReplicaFlags};
 use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage, verdicts};
 use dlog_replication::Rank;
 use dlog_replication::election::{self, Ballot, ElectionRules, ReplicaStatus};
+use dlog_replication::quorum::{self, TallyRules, VoterStatus};
 use dlog_storage::planted::{Fault, is_planted};
 
+use super::commit_rules::end_switches;
 use super::epochs::RequiredEpochs;
+use super::quorum::Deferral;
 use super::{Command, Registration, is_relaxed};
 use crate::message::votes::{PartitionEpoch, Verification, VotingRound};
 use crate::moves::{Changes, Election};
@@ -64,12 +68,12 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
         else {
             continue;
         };
-        let mut rules = *topic_rules
-            .entry(topic.id)
-            .or_insert_with(|| ElectionRules {
-                is_flushed: !is_relaxed(planner, topic, planner.node_id),
-                has_timed_out: planner.may_elect_unclean(topic) || is_planted(Fault::SingleVote),
-            });
+        let mut rules = *topic_rules.entry(topic.id).or_insert_with(|| TallyRules {
+            is_flushed: !is_relaxed(planner, topic, planner.node_id),
+            has_timed_out: is_planted(Fault::SingleVote),
+            is_unclean_allowed: planner.may_elect_unclean(topic)
+                || is_planted(Fault::SingleQuorumVote),
+        });
         rules.has_timed_out |= has_timed_out;
         let key = partition.key();
         let is_verified = |node: i32| !flags.has(Flag::Unverified, node, key);
@@ -82,7 +86,22 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
             None if is_lost(node) && !now.isr.contains(&node) => Ballot::Abstained,
             None => Ballot::Missing,
         };
-        let Some(elected) = election::tally(now, rules, is_verified, ballot) else {
+        let elected = if commit_rules::of(image, key).needs_votes(now) {
+            let status = |node: i32| VoterStatus {
+                rank: verdicts::rank(image, node),
+                is_verified: is_verified(node),
+                has_lost_log: flags.has(Flag::LostLog, node, key),
+                is_evicted: flags.has(Flag::Evicted, node, key),
+            };
+            quorum::tally(now, rules, status, ballot)
+        } else {
+            let rules = ElectionRules {
+                is_flushed: rules.is_flushed,
+                has_timed_out: rules.has_timed_out || planner.may_elect_unclean(topic),
+            };
+            election::tally(now, rules, is_verified, ballot)
+        };
+        let Some(elected) = elected else {
             continue;
         };
         for node in elected.missing {
@@ -137,13 +156,16 @@ pub(super) fn adjust(
             epochs,
             after: &after,
         };
-        let restricted = plan.restrict(changed_partitions(records), &mut flags);
-        drop_obsolete(&mut flags, |key| {
-            restricted
-                .get(&key)
-                .or_else(|| Some(state_in(&after, key)?.1))
+        let Restricted { states, switched } =
+            plan.restrict(changed_partitions(records), &mut flags);
+        let state = |key| states.get(&key).or_else(|| Some(state_in(&after, key)?.1));
+        drop_obsolete(&mut flags, state);
+        drop_obsolete_of_quorum(&mut flags, |key| {
+            let rule = commit_rules::of(before, key);
+            state(key).filter(|now| rule.needs_votes(now) && !switched.contains(&key))
         });
-        replace_changes(before, records, restricted);
+        replace_changes(before, records, states);
+        records.extend(end_switches(before, &switched));
     }
     records.extend(flags.records(&after));
 }
@@ -209,6 +231,22 @@ fn drop_obsolete<'a>(
     }
 }
 
+/// As [`drop_obsolete`], for the flags of commits by quorum. `state` returns only partitions that need votes.
+fn drop_obsolete_of_quorum<'a>(
+    flags: &mut ReplicaFlags,
+    state: impl Fn(PartitionKey) -> Option<&'a PartitionState>,
+) {
+    let listed = flags.clone();
+    for flag in [Flag::LostLog, Flag::Evicted, Flag::Successor] {
+        for (node, key) in listed.replicas(flag) {
+            let has_caught_up = flag == Flag::LostLog && !listed.has(Flag::Unverified, node, key);
+            if has_caught_up || state(key).is_none_or(|now| !now.isr.contains(&node)) {
+                flags.clear(flag, node, key);
+            }
+        }
+    }
+}
+
 /// Marks the in-sync replicas of a node that registers as unverified, unless this release has shut it down cleanly.
 fn flag_restarted(image: &MetadataImage, new: &Registration, flags: &mut ReplicaFlags) {
     let node = new.node_id;
@@ -241,13 +279,18 @@ struct Plan<'a> {
     after: &'a MetadataImage,
 }
 
+/// The corrections of a plan.
+#[derive(Default)]
+struct Restricted {
+    /// The states that must replace the planned ones.
+    states: BTreeMap<PartitionKey, PartitionState>,
+    /// The partitions that have finished their switch to [`CommitRule::All`].
+    switched: BTreeSet<PartitionKey>,
+}
+
 impl Plan<'_> {
-    /// Sets the flags that the command causes, and returns the states that must replace the planned ones.
-    fn restrict(
-        &self,
-        changed: BTreeSet<PartitionKey>,
-        flags: &mut ReplicaFlags,
-    ) -> BTreeMap<PartitionKey, PartitionState> {
+    /// Sets the flags that the command causes, and corrects the planned states.
+    fn restrict(&self, changed: BTreeSet<PartitionKey>, flags: &mut ReplicaFlags) -> Restricted {
         let image = self.planner.image;
         if let Command::Register(new) = self.command {
             flag_restarted(image, new, flags);
@@ -262,13 +305,25 @@ impl Plan<'_> {
         let is_leader_chosen = is_forced
             || matches!(self.command, Command::ElectByVotes(_))
             || is_planted(Fault::UnverifiedAppointed);
-        let (without_log, mut restricted) = (self.node_without_log(), BTreeMap::new());
+        let (without_log, mut restricted) = (self.node_without_log(), Restricted::default());
+        let deferral = Deferral::new(self.planner, self.command, self.after);
         for key in changed {
             let (Some((topic, before)), Some((_, planned))) =
                 (state_in(image, key), state_in(self.after, key))
             else {
                 continue;
             };
+            let (mut rule, recorded) = (commit_rules::of(image, key), planned);
+            let proven = (rule != CommitRule::All)
+                .then(|| deferral.proven((topic, key), (before, planned), flags))
+                .flatten();
+            if proven.as_ref().is_some_and(|it| it.ends_switch) {
+                restricted.switched.insert(key);
+                rule = CommitRule::All;
+            }
+            let (before, planned) = proven
+                .as_ref()
+                .map_or((before, planned), |it| (&it.state, &it.planned));
             let status = |node: i32| ReplicaStatus {
                 is_verified: !flags.has(Flag::Unverified, node, key)
                     || (is_leader_chosen && planned.leader == Some(node)),
@@ -278,10 +333,15 @@ impl Plan<'_> {
                 has_lost_log: without_log == Some(node) || is_planted(Fault::ShrinkToUnverified),
             };
             let min_insync = || self.planner.min_insync(topic, planned);
-            let mut next = election::restrict(before, planned, min_insync, status);
-            self.epochs.apply(key, &mut next);
-            if next != *planned {
-                restricted.insert(key, next);
+            let next = if rule.needs_votes(before) {
+                deferral.restrict(key, (before, planned), without_log, flags)
+            } else {
+                let mut next = election::restrict(before, planned, min_insync, status);
+                self.epochs.apply(key, &mut next);
+                next
+            };
+            if next != *recorded {
+                restricted.states.insert(key, next);
             }
             if is_forced
                 && planned

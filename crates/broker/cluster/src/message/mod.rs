@@ -30,7 +30,9 @@ pub use dlog_view::answers::{
     Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
 };
 pub use lagging::{Lagging, LaggingPartition};
-pub use node_status::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
+pub use node_status::{
+    FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum, ToleratedFailures,
+};
 pub use queues::QueuePosition;
 pub use queues::WorkerReservation;
 use quorum::Quorum;

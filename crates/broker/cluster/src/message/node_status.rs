@@ -61,6 +61,30 @@ pub struct Offline {
     /// Warnings about the configuration. Nodes of earlier releases do not send them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configuration_warnings: Vec<String>,
+    /// For each node that trails this leader, the most committed records that one of its in-sync replicas lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub isr_lags: Vec<(i32, i64)>,
+    /// Only the cluster status contains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerated_failures: Option<ToleratedFailures>,
+}
+
+/// The number of additional nodes that can fail at the same time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ToleratedFailures {
+    /// The number after which the metadata quorum still has a majority.
+    pub voters: usize,
+    /// The number after which all partitions still accept `acks=all`, and a partition that tolerates no more than that. `None` in a
+    /// cluster without partitions.
+    pub partitions: Option<(usize, String)>,
+}
+
+impl ToleratedFailures {
+    /// The number after which the whole cluster keeps serving.
+    pub fn total(&self) -> usize {
+        let partitions = self.partitions.as_ref();
+        partitions.map_or(self.voters, |it| it.0.min(self.voters))
+    }
 }
 
 /// A range of records of a partition.

@@ -3,13 +3,13 @@
 use dlog_broker_node::tiering;
 use dlog_metadata::configs::broker::ClientValues;
 use dlog_metadata::configs::group::queue::needs_queue_version;
-use dlog_metadata::configs::topic::needed_version;
+use dlog_metadata::configs::topic::{is_quorum_setting, needed_version};
 use dlog_metadata::record::{
-    ACL_RANGE_VERSION, MIRROR_VERSION, QUEUE_VERSION, RESTORE_VERSION, SECURITY_VERSION,
-    TEAMS_VERSION,
+    ACL_RANGE_VERSION, MIRROR_VERSION, QUEUE_VERSION, QUORUM_VERSION, RESTORE_VERSION,
+    SECURITY_VERSION, TEAMS_VERSION,
 };
 use dlog_metadata::security::SecurityImage;
-use dlog_metadata::{MetadataImage, TopicImage};
+use dlog_metadata::{MetadataImage, TopicImage, commit_rules};
 use dlog_security::quota::is_byte_rate;
 use kafka_protocol::ResponseError;
 
@@ -45,6 +45,14 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     if let Some(message) = tiering::reader_refusal(image, reads) {
+        return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
+    }
+    let by_quorum = commit_rules::topics(image).find_map(|id| image.topic_by_id(id));
+    if let Some(topic) = by_quorum.filter(|_| reads < QUORUM_VERSION) {
+        let message = format!(
+            "the topic {} commits by quorum, which this release cannot do: start the release of the other nodes, or set dlog.commit=all first (docs/UPGRADING.md)",
+            topic.name
+        );
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
     if reads < ACL_RANGE_VERSION && image.security().acls.iter().any(|acl| acl.has_range()) {
@@ -111,6 +119,12 @@ pub(super) fn check_broker_settings(
     {
         check_readers(image, TEAMS_VERSION, overrides)?;
     }
+    let asks_for_quorum = |(name, value): &(String, Option<String>)| {
+        value.as_ref().is_some_and(|it| is_quorum_setting(name, it))
+    };
+    if changes.iter().any(asks_for_quorum) {
+        check_readers(image, QUORUM_VERSION, "commits by quorum")?;
+    }
     Ok(())
 }
 
@@ -135,6 +149,7 @@ mod tests {
     #[test]
     fn newer_settings_and_older_nodes_exclude_each_other() {
         exclude_each_other("dlog.append.condition", "required", CONDITION_VERSION);
+        exclude_each_other("dlog.commit", "quorum", QUORUM_VERSION);
         exclude_each_other("dlog.deletion.protection", "true", 14);
         exclude_each_other("dlog.schema.check", "id", SCHEMA_CHECK_VERSION);
         exclude_each_other("dlog.schema.check.key", "payload", SCHEMA_CHECK_VERSION);

@@ -203,7 +203,12 @@ async fn a_check_from_an_earlier_leader_epoch_expires_no_follower() {
             leader_epoch,
             ..PartitionState::new(vec![1, 2])
         };
-        let _ = partition.lead((1, 1), &now, 1, &AllHealthy).unwrap();
+        let policy = dlog_broker_node::partitions::CommitPolicy {
+            min_insync: 1,
+            rule: Default::default(),
+            requests: Default::default(),
+        };
+        let _ = partition.lead((1, 1), &now, policy, &AllHealthy).unwrap();
     }
     let check = || partition.expire_followers(0, &AllHealthy).proposal;
     assert_eq!(check(), None);

@@ -218,6 +218,9 @@ fn apply_retention(state: &HostState) {
 fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Option<i64> {
     let idle_ms = state.settings().upkeep.producer_id_expiration_ms;
     let producer_ms = log.expire_idle_producers(now_ms, idle_ms);
+    if !partition.may_delete_records() {
+        return Some(now_ms);
+    }
     let segment_ms = match state.remote.apply_retention(partition, log, now_ms) {
         Ok(report) => {
             if report.segments > 0 {

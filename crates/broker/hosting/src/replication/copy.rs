@@ -70,8 +70,18 @@ impl Step {
     }
 }
 
+/// What this node's metadata say about the completeness of its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Membership {
+    /// It is in an ISR whose members have all committed records.
+    InIsr,
+    /// It is outside such an ISR.
+    Outside,
+    /// The partition commits by quorum, so any replica may lack committed records.
+    MayTrail,
+}
+
 /// Determines the change of the log that a response asks for. See [`Compacted::invalidates`] for `accepted`.
-/// `is_in_isr` consults this node's metadata.
 ///
 /// # Errors
 /// When the leader answers with an error, or its answer is invalid.
@@ -79,7 +89,7 @@ pub(super) fn read(
     log: &Log,
     epoch: i32,
     accepted: Option<Compacted>,
-    is_in_isr: impl FnOnce() -> bool,
+    membership: impl FnOnce() -> Membership,
     data: &mut PartitionAnswer,
 ) -> Result<Step, CopyError> {
     match ResponseError::try_from_code(data.error_code) {
@@ -97,7 +107,14 @@ pub(super) fn read(
     let compacted = data.compacted;
     // An in-sync replica must keep its records. The metadata does not prove that state, because it is stale after a pause. The
     // high watermark does, except in the first response: a new leader may still report a low one.
-    let is_in_sync = || end >= data.high_watermark && (accepted.is_some() || is_in_isr());
+    let is_in_sync = || {
+        end >= data.high_watermark
+            && match membership() {
+                Membership::InIsr => true,
+                Membership::Outside => accepted.is_some(),
+                Membership::MayTrail => false,
+            }
+    };
     if compacted.invalidates(end, accepted)
         && !is_in_sync()
         && tiering::has_own_records(log, start..end, data.local_start)
@@ -307,7 +324,7 @@ mod tests {
             },
             ..PartitionAnswer::default()
         };
-        let step = read(&log, 0, None, || false, &mut answer).unwrap();
+        let step = read(&log, 0, None, || Membership::Outside, &mut answer).unwrap();
         assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
     }
 

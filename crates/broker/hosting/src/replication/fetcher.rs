@@ -16,6 +16,7 @@ use dlog_broker_node::partitions::{
 };
 use dlog_client::{ClientError, Connection};
 use dlog_env::task::boxed;
+use dlog_metadata::commit_rules;
 use dlog_replication::NodeId;
 use dlog_storage::Log;
 use dlog_storage::planted::{Fault, is_planted};
@@ -29,7 +30,7 @@ use uuid::Uuid;
 
 use super::burst::Burst;
 use super::compacted::Compacted;
-use super::copy::{self, DiskStep, Step};
+use super::copy::{self, DiskStep, Membership, Step};
 use super::follower_space::NoRoom;
 use super::response::{FetchAnswer, PartitionAnswer};
 use super::{Replication, Side};
@@ -528,9 +529,19 @@ impl Fetcher {
         };
         let (partition, epoch) = (copied.partition.clone(), copied.epoch);
         let Ok(log) = partition.log() else { return };
-        let own = self.replication.node.node_id();
-        let is_in_isr = || partition.standing().is_in_sync(own);
-        let step = match copy::read(log, epoch, copied.accepted, is_in_isr, &mut data) {
+        let replication = &self.replication;
+        let membership = || {
+            let standing = partition.standing();
+            let rule = commit_rules::of(&replication.cluster.image(), partition.key());
+            if rule.needs_votes(&standing.state) {
+                Membership::MayTrail
+            } else if standing.is_in_sync(replication.node.node_id()) {
+                Membership::InIsr
+            } else {
+                Membership::Outside
+            }
+        };
+        let step = match copy::read(log, epoch, copied.accepted, membership, &mut data) {
             Ok(step) => step,
             Err(error) => return self.pause_after_error(slot, &error),
         };

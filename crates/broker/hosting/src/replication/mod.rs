@@ -47,7 +47,7 @@ use dlog_broker_node::partitions::{
 };
 use dlog_broker_node::throttle::Throttle;
 use dlog_env::task::boxed;
-use dlog_replication::{IsrChange, NodeId, PartitionState};
+use dlog_replication::{NodeId, PartitionState};
 use dlog_storage::Journal;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -168,22 +168,24 @@ impl Replication {
 
     /// Carries out the actions that the leader of a partition requests.
     pub(crate) fn carry_out(&self, partition: &Partition, next: NextStep) {
-        self.propose(partition, next.proposal);
-        if next.awaits_broker {
+        let awaits_broker = next.awaits_broker;
+        self.propose(partition, next);
+        if awaits_broker {
             self.check_later(partition);
             // A broker may have changed since the step. An idle partition would then never be checked again.
             let again = partition.check_followers(&*self.cluster);
-            self.propose(partition, again.proposal);
+            self.propose(partition, again);
         }
     }
 
-    fn propose(&self, partition: &Partition, change: Option<IsrChange>) {
-        if let Some(change) = change {
+    fn propose(&self, partition: &Partition, next: NextStep) {
+        if let Some(change) = next.proposal {
             // The receiver ends with the server.
             let _ = self.proposals.send(IsrProposal {
                 topic: partition.topic_id,
                 partition: partition.index,
                 change,
+                successor: next.successor,
             });
         }
     }

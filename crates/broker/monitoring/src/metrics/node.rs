@@ -70,6 +70,7 @@ struct Sums {
     under_replicated: i64,
     under_min_isr: i64,
     replication_lag: i64,
+    isr_lag: i64,
     bytes: u64,
     segments: usize,
     producers: usize,
@@ -91,6 +92,8 @@ impl Sums {
             self.under_min_isr +=
                 i64::from(isr.is_below_minimum(&standing.state, standing.min_insync));
             self.replication_lag = self.replication_lag.max(partition.replication_lag());
+            let isr_lags = partition.isr_lags().into_iter().map(|(_, records)| records);
+            self.isr_lag = isr_lags.fold(self.isr_lag, i64::max);
         }
         if let Ok(log) = partition.log() {
             self.bytes += log.size_bytes();
@@ -137,6 +140,11 @@ impl Sums {
                 "replication_lag_records",
                 "Largest follower lag among the led partitions",
                 self.replication_lag,
+            ),
+            (
+                "isr_lag_records",
+                "Most committed records that an in-sync replica of a led partition lacks",
+                self.isr_lag,
             ),
             (
                 "oldest_open_transaction_age_seconds",

@@ -102,15 +102,21 @@ async fn ask_nodes(state: &Arc<BrokerState>) {
         let has_responded = answer.is_ok();
         answers.send_modify(|answers| match answer {
             Ok(figures) => answers.readings.answered(node, figures, state.now_ms()),
-            Err(contact) => answers.readings.missed(node, contact),
+            Err(contact) => {
+                answers.readings.missed(node, contact);
+                answers.isr_lags.remove(&node);
+            }
         });
         if has_responded {
-            update_storage_faults(state, node).await;
+            update_replica_report(state, node).await;
         }
     });
     join_all(asking).await;
     answers.send_modify(|answers| {
         answers.readings.retain(|node| image.broker(node).is_some());
+        answers
+            .isr_lags
+            .retain(|node, _| image.broker(*node).is_some());
         answers.round_ended = Some(Instant::now());
     });
 }
@@ -129,7 +135,8 @@ async fn ask(state: &Arc<BrokerState>, node: i32) -> Result<Figures, Contact> {
     }
 }
 
-async fn update_storage_faults(state: &BrokerState, node: i32) {
+/// Records the storage faults of a node, and the replicas that trail it.
+async fn update_replica_report(state: &BrokerState, node: i32) {
     let report = if node == state.node_id() {
         offline::here(state)
     } else {
@@ -149,6 +156,8 @@ async fn update_storage_faults(state: &BrokerState, node: i32) {
         .chain(report.disk_faults)
         .collect();
     state.view.answers.send_if_modified(|answers| {
+        // The end of the round publishes them.
+        answers.isr_lags.insert(node, report.isr_lags);
         if faults.is_empty() {
             answers.storage_faults.remove(&node).is_some()
         } else {
@@ -210,6 +219,10 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
         let mut snapshot = Snapshot::new(&facts, &answers.readings);
         snapshot.conditions = state.cluster.conditions(planner.image);
         snapshot.storage_faults.clone_from(&answers.storage_faults);
+        for (node, records) in answers.isr_lags.values().flatten() {
+            let most = snapshot.isr_lags.entry(*node).or_default();
+            *most = (*most).max(*records);
+        }
         snapshot
     })
 }

@@ -45,7 +45,7 @@ pub use partition::Partition;
 pub use registry::{HostedTopic, Partitions, TopicLock, TopicLocks};
 pub use role::Brokers;
 pub use role::NextStep;
-pub use role::{PartitionAlerts, ServedBy, Standing, Uncommitted};
+pub use role::{CommitPolicy, PartitionAlerts, ServedBy, Standing, Uncommitted};
 pub use settings::{AppendCondition, TopicSettings};
 pub use slots::Slot;
 pub use slots::SlotQueue;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use dlog_metadata::MetadataImage;
+use dlog_replication::quorum::{CommitRule, Requests};
 use dlog_replication::{IsrChange, Leadership, NodeId, PartitionState, Rank, ReplicaRole};
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::record::RecordError;
@@ -94,12 +95,25 @@ pub trait Brokers {
     fn rank(&self, node: NodeId) -> Option<Rank>;
 }
 
+/// The parts of the metadata that determine when a leader commits.
+#[derive(Clone, Debug)]
+pub struct CommitPolicy {
+    /// Number of in-sync replicas that `acks=all` needs, if there are as many replicas.
+    pub min_insync: usize,
+    /// The replicas that a commit needs.
+    pub rule: CommitRule,
+    /// The changes that the controller has asked the leader to propose.
+    pub requests: Requests,
+}
+
 /// Actions that a leader requests after a step.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct NextStep {
     /// Propose this change of the ISR to the controller.
     pub proposal: Option<IsrChange>,
+    /// The next leader in that proposal.
+    pub successor: Option<NodeId>,
     /// A follower can join the ISR after a change of a broker's state or rank: look again then.
     pub awaits_broker: bool,
 }
@@ -277,6 +291,14 @@ impl Partition {
         }
     }
 
+    /// Whether records up to the high watermark may be deleted now. See [`Leadership::may_delete_records`].
+    pub fn may_delete_records(&self) -> bool {
+        match &*self.roles.role_state.lock() {
+            RoleState::Lead(leads) => leads.may_delete_records(),
+            RoleState::Nothing | RoleState::Follow(_) => true,
+        }
+    }
+
     /// Notifies the waiting fetches of followers that records were deleted.
     pub fn notify_deletion(&self) {
         self.roles.followers.wake(self.key());
@@ -299,9 +321,14 @@ impl Partition {
         self: &Arc<Self>,
         own: (NodeId, i64),
         now: &PartitionState,
-        min_insync: usize,
+        policy: CommitPolicy,
         brokers: &dyn Brokers,
     ) -> Result<NextStep, StorageError> {
+        let CommitPolicy {
+            min_insync,
+            rule,
+            requests,
+        } = policy;
         let _changing = self.roles.changing.lock();
         let (epoch, is_replicated) = (now.leader_epoch, now.replicas.len() > 1);
         if let Ok(log) = self.log()
@@ -311,7 +338,12 @@ impl Partition {
             let ((node, registered), known) = (own, log.high_watermark());
             self.change_role_state(match is_replicated {
                 true => {
-                    let leads = Leadership::new(node, registered, now.clone(), start, known);
+                    let start = start
+                        - i64::from(
+                            rule == CommitRule::Quorum && is_planted(Fault::QuorumOfEarlierEpoch),
+                        );
+                    let mut leads = Leadership::new(node, registered, now.clone(), start, known);
+                    leads.configure(rule, min_insync, requests);
                     RoleState::Lead(Box::new(leads))
                 }
                 false => RoleState::Nothing,
@@ -326,7 +358,10 @@ impl Partition {
         if self.offline_reason().is_some() && !is_planted(Fault::OfflineReplicaRejoins) {
             self.give_up();
         }
-        Ok(self.step(brokers, i64::MIN, |leads| leads.learned(now.clone())))
+        Ok(self.step(brokers, i64::MIN, |leads| {
+            leads.learned(now.clone());
+            leads.configure(rule, min_insync, requests);
+        }))
     }
 
     /// Follows a leader in the epoch of `now`.
@@ -471,14 +506,16 @@ impl Partition {
             awaits_broker.set(awaits_broker.get() || rank.is_some_and(Rank::is_degraded));
             rank
         };
-        let change = self.with_leadership(|leads| {
+        let next = self.with_leadership(|leads| {
             act(leads);
-            leads.propose_ranked(overdue, min_insync, can_join, rank)
+            let proposal = leads.propose_ranked(overdue, min_insync, can_join, rank);
+            NextStep {
+                successor: proposal.as_ref().and_then(|_| leads.proposed_successor()),
+                proposal,
+                awaits_broker: awaits_broker.get(),
+            }
         });
-        NextStep {
-            proposal: change.flatten(),
-            awaits_broker: awaits_broker.get(),
-        }
+        next.unwrap_or_default()
     }
 
     /// Handles the progress report of a follower.
@@ -539,6 +576,14 @@ impl Partition {
         furthest.map_or(0, |furthest| (end - furthest).max(0))
     }
 
+    /// See [`Leadership::trailing_members`]. Empty if this node does not lead.
+    pub fn isr_lags(&self) -> Vec<(NodeId, i64)> {
+        match &*self.roles.role_state.lock() {
+            RoleState::Lead(leads) => leads.trailing_members(),
+            RoleState::Nothing | RoleState::Follow(_) => Vec::new(),
+        }
+    }
+
     /// Handles a change of the ISR that the controller refused. `now` is the partition in the metadata that the refusal
     /// is based on.
     pub fn refused(
@@ -596,8 +641,11 @@ impl Partition {
             return NextStep::default();
         }
         let next = self.step(brokers, overdue, |_| ());
-        let is_committed = |log: &Arc<Log>| log.high_watermark() >= log.log_end_offset();
-        if !self.log().is_ok_and(is_committed) {
+        let is_replicated = |log: &Arc<Log>| {
+            let end = log.log_end_offset();
+            log.high_watermark() >= end && self.lagging_followers(planned_in, end).is_empty()
+        };
+        if !self.log().is_ok_and(is_replicated) {
             self.watch();
         }
         next

@@ -5,7 +5,7 @@
 use dlog_controller::elections::LostData;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::tiering::TieringChange;
-use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage};
+use dlog_metadata::{MetadataImage, MetadataRecord, TopicImage, commit_rules};
 use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::{Log, Role};
 use uuid::Uuid;
@@ -15,20 +15,27 @@ pub fn must_compare(image: &MetadataImage, partition: (Uuid, i32), log: &Log, ep
     image.tiering().is_stale(partition) && log.role() != Role::Leader { epoch }
 }
 
-/// Adds the mark to the records of an election, for leaders that were not in sync.
+/// Adds the mark to the records of an election, for leaders that were not in sync or may lack records of a quorum.
 pub fn mark_after_election(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
-    mark_stale(image, records, |_, before, after| {
-        after.leader.is_some_and(|it| !before.isr.contains(&it))
+    mark_stale(image, records, |topic, before, after| {
+        let skips_votes =
+            before.leader.is_none() && commit_rules::of_topic(image, topic.id).is_some();
+        after
+            .leader
+            .is_some_and(|it| skips_votes || !before.isr.contains(&it))
     });
 }
 
-/// Adds the mark to the records of an election by votes. All voters of a `relaxed` topic may have lost unflushed records.
+/// Adds the mark to the records of an election by votes. All voters of a `relaxed` topic may have lost unflushed records, and
+/// an unclean election shrinks the ISR.
 pub fn mark_after_votes(
     image: &MetadataImage,
     records: &mut Vec<MetadataRecord>,
     relaxed: impl Fn(&TopicImage) -> bool,
 ) {
-    mark_stale(image, records, |topic, _, _| relaxed(topic));
+    mark_stale(image, records, |topic, before, after| {
+        relaxed(topic) || after.isr.len() < before.isr.len()
+    });
 }
 
 /// Adds the mark to the records of a restart, for partitions that `node` leads although it has lost data. A `relaxed` topic

@@ -204,7 +204,7 @@ fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {
     );
     if !recovered.until_stop.is_empty() {
         println!(
-            "{} partition(s) continue with the records that this node had when it was stopped; records that the lost nodes acknowledged later are lost: {}",
+            "{} partition(s) continue with the records that this node had when it stopped; newer records that only the lost nodes had are lost: {}",
             recovered.until_stop.len(),
             recovered.until_stop.join(", ")
         );
@@ -380,6 +380,20 @@ fn print(status: &Status) -> Result<()> {
             node.in_sync
         )?;
     }
+    if let Some(tolerated) = &status.offline.tolerated_failures
+        && status.nodes.len() > 1
+    {
+        let partitions = match &tolerated.partitions {
+            Some((count, weakest)) => format!(", partition {weakest}: {count}"),
+            None => String::new(),
+        };
+        write_line!(
+            out,
+            "the cluster tolerates {} more node failure(s) (metadata quorum: {}{partitions})",
+            tolerated.total(),
+            tolerated.voters
+        )?;
+    }
     for condition in &status.offline.conditions {
         write_line!(out, "{}", condition.message)?;
     }
@@ -398,7 +412,7 @@ fn print(status: &Status) -> Result<()> {
     for node in status.nodes.iter().filter(|it| it.eligible_leader > 0) {
         writeln!(
             out,
-            "node {} is down or lags, and is an eligible leader of {} partition(s): it has all their committed records",
+            "node {} is down or lags, and is an eligible leader of {} partition(s)",
             node.id, node.eligible_leader
         )?;
     }

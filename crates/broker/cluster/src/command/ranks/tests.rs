@@ -115,6 +115,7 @@ impl World {
             leads.propose(0, min_insync, can_join)?
         };
         let changes = vec![IsrProposal {
+            successor: None,
             topic: Uuid::nil(),
             partition: 0,
             change,
