@@ -436,7 +436,7 @@ CLUSTER = Board(
                         (rate("dlog_isr_expands_total", "instance"), "{{instance}} expansions"),
                     ],
                 ),
-                Graph("Replication lag", "short", [(f"dlog_replication_lag_records{{{HERE}}}", "{{instance}}")], "Lag, in records, of the replica that is furthest behind."),
+                Graph("Replication lag", "short", [(f"dlog_replication_lag_records{{{HERE}}}", "{{instance}}"), (f"dlog_isr_lag_records{{{HERE}}}", "{{instance}} in sync")], "Lag, in records, of the replica that is furthest behind, and of the slowest in-sync replica."),
                 Graph(
                     "How long producers wait for replicas",
                     "s",

@@ -62,6 +62,8 @@ pub(super) struct NodeRow {
     replicas: usize,
     /// Its in-sync replicas.
     in_sync: usize,
+    /// The most committed records that one of its in-sync replicas lacks; null for a user without DESCRIBE on the cluster.
+    isr_lag: Option<Long>,
     /// Size of its replicas.
     bytes: Option<Long>,
     /// Records that it receives per second.
@@ -184,6 +186,8 @@ pub(super) fn rows(caller: &Caller, snapshot: &Snapshot, topics: &[&TopicSummary
             .conditions
             .get(&row.id)
             .map(|it| NodeCondition::new(*it, leads, sees_cluster));
+        let isr_lag = snapshot.isr_lags.get(&row.id).copied().unwrap_or(0);
+        row.isr_lag = sees_cluster.then_some(Long(isr_lag));
         if let Some(faults) = snapshot.storage_faults.get(&row.id) {
             if sees_all {
                 row.storage_faults.clone_from(faults);
@@ -248,6 +252,7 @@ fn row(node: &NodeSummary, hosted: &[(&TopicSummary, &Share)], here: &NodeInfo) 
         } else {
             0
         },
+        isr_lag: None,
         bytes: reading.map(|it| {
             let sizes = ids().filter_map(|id| Some(it.topic(id)?.replica_bytes));
             sizes.sum::<u64>().into()

@@ -600,6 +600,7 @@ export interface NodeRow {
   in_sync: number;
   is_controller: boolean;
   is_leaving: boolean;
+  isr_lag?: Long | null;
   leads: number;
   offline_replicas?: number | null;
   old_since_ms?: Long | null;

@@ -32,12 +32,18 @@ const COLUMNS: Column<NodeRow>[] = [
     cell: (node) => <code>{[node.address, node.rack].filter(Boolean).join(" · ")}</code>,
   },
   { title: "Leads", sort: "leads", class: "number", cell: (node) => <Num of={node.leads} /> },
-  { title: "In sync", sort: "replicas", class: "number", cell: (node) => `${whole(node.in_sync)} of ${whole(node.replicas)}` },
+  { title: "In sync", sort: "replicas", class: "number", cell: inSync },
   { title: "Records/s", sort: "traffic", class: "number minor", cell: (node) => <Rate of={node.records_in} /> },
   { title: "Size", sort: "size", class: "number minor", cell: (node) => <Size of={node.bytes} /> },
   { title: "Disk", cell: (node) => <DiskUse node={node} /> },
   { title: "Safe to stop", class: "short-text", cell: safety },
 ];
+
+/** With commits by quorum, an in-sync replica can lack the newest committed records. */
+function inSync({ in_sync, replicas, isr_lag }: NodeRow): string {
+  const lag = Number(isr_lag ?? 0);
+  return `${whole(in_sync)} of ${whole(replicas)}${lag > 0 ? `, up to ${counted(lag, "record")} behind` : ""}`;
+}
 
 function safety({ state, reasons_to_keep: reasons }: NodeRow): JSX.Element | string {
   if (state === "down") return "already stopped";
