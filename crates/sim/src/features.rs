@@ -59,6 +59,8 @@ pub enum Feature {
     StreamsGroups,
     /// The disk of one node corrupts files or returns errors.
     FaultyDisks,
+    /// Topics commit by quorum, and an administrator switches them between both rules.
+    Quorum,
 }
 
 impl Feature {
@@ -85,7 +87,9 @@ impl Feature {
     fn percent(self) -> u64 {
         match self {
             Self::Changes => 90,
-            Self::Copies | Self::Tiering | Self::Compaction | Self::Transactions => 75,
+            Self::Copies | Self::Tiering | Self::Compaction | Self::Transactions | Self::Quorum => {
+                75
+            }
             Self::Recovery | Self::Groups | Self::ShareGroups | Self::Conditions | Self::Queues => {
                 33
             }

@@ -38,7 +38,7 @@ struct Arguments {
     /// Number of seeds that run at the same time. The default is the number of cores.
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
-    /// Number of machines: 1 server, a cluster of 3, or 4, where one machine joins and others leave. By default, the seed
+    /// Number of machines: 1 server, a cluster of 3 or 5, or 4, where one machine joins and others leave. By default, the seed
     /// decides.
     #[arg(long, value_parser = machines)]
     nodes: Option<u8>,
@@ -142,8 +142,8 @@ impl FeatureArguments {
 fn machines(given: &str) -> Result<u8, &'static str> {
     let number = given.parse().ok();
     number
-        .filter(|number| [1, 3, 4].contains(number))
-        .ok_or("it must be 1, 3 or 4")
+        .filter(|number| [1, 3, 4, 5].contains(number))
+        .ok_or("it must be 1, 3, 4 or 5")
 }
 
 #[cfg(feature = "planted")]
@@ -233,9 +233,11 @@ fn options_of(arguments: &Arguments, seed: u64) -> Vec<String> {
 
 /// The number of machines for a seed. Most seeds use clusters, because more can fail there.
 fn nodes_of(seed: u64) -> u8 {
-    match SplitMix(!seed).below(4) {
+    let mut random = SplitMix(!seed);
+    match random.below(4) {
         0 => 1,
         1 => 3,
+        2 if random.chance(60) => 5,
         _ => 4,
     }
 }

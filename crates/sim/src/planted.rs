@@ -20,6 +20,9 @@ pub type Search = (Fault, &'static str, RangeInclusive<u64>);
 const FAULTY_DISKS: &str =
     "--nodes 3 --work 1 --queues --without queues,journal --with faulty-disks";
 
+/// The arguments of a short run of a cluster that commits by quorum.
+const QUORUM: &str = "--nodes 3 --work 5 --queues --without queues --with quorum";
+
 /// One search for each fault.
 #[rustfmt::skip]
 pub const SEARCHES: &[Search] = &[
@@ -101,6 +104,12 @@ pub const SEARCHES: &[Search] = &[
     (Fault::OfflineReplicaRejoins, "--nodes 3 --work 1 --queues --without queues --with journal,faulty-disks", 1..=2000),
     // In a cluster, a repair hides the fault.
     (Fault::TrustedPageCache, "--nodes 1 --work 1 --queues --without queues,journal --with faulty-disks", 1..=2000),
+    (Fault::SingleQuorumVote,        QUORUM, 1..=2000),
+    (Fault::QuorumLeaderAppointed,   QUORUM, 1..=2000),
+    (Fault::ControllerShrinksQuorum, QUORUM, 1..=2000),
+    (Fault::LostLogVotes,            "--nodes 5 --work 5 --queues --without queues --with quorum", 1..=2000),
+    (Fault::ImmediateSwitch,         QUORUM, 1..=2000),
+    (Fault::QuorumOfEarlierEpoch,    QUORUM, 1..=2000),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

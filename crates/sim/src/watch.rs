@@ -1,7 +1,7 @@
 //! Checks the internal state of the servers, which clients cannot see.
 //!
 //! * `observe` runs all the time. Nodes that have applied the same entry must have the same metadata, and a partition must have
-//!   one leader in each leader epoch. A voter must keep its disk, and an in-sync replica all committed records (`commits`).
+//!   one leader in each leader epoch. A voter must keep its disk, and in-sync replicas the committed records (`commits`).
 //!   Replicas must leave their leader epoch before they vote (`fencing`).
 //! * `find_problem` runs after the last fault. All nodes must be active and free to lead, and all replicas in sync.
 //! * `compare` runs at the end. Replicas must have the same record at every offset that both have.
@@ -17,6 +17,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use dlog_broker_context::BrokerState;
 use dlog_controller::{MetadataState, VoterId};
+use dlog_metadata::commit_rules::{self, CommitRule};
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{MetadataImage, verdicts};
 use dlog_storage::record::{Batch, Record};
 use dlog_storage::{Log, ReadLimit};
@@ -25,7 +27,7 @@ use uuid::Uuid;
 use self::commits::{Commits, PartitionKey};
 pub use self::report::report;
 use crate::machine::Machine;
-use crate::run::{ARCHIVE, CHANGING, PULSED};
+use crate::run::{ARCHIVE, CHANGING, LARGE_CLUSTER, PULSED};
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
 const MAX_STATES: usize = 5_000;
@@ -177,7 +179,12 @@ impl Watch {
                 return Some(format!("according to server {}, {missing}", at + 1));
             }
             let voters = server.cluster.controller.voters().len();
-            if voters < nodes.min(REPLICAS) {
+            let wanted = if nodes >= LARGE_CLUSTER {
+                LARGE_CLUSTER
+            } else {
+                nodes.min(REPLICAS)
+            };
+            if voters < wanted {
                 return Some(format!(
                     "according to server {}, only {voters} nodes vote",
                     at + 1
@@ -222,6 +229,21 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             if partition.is_moving() {
                 return Some(format!("{}-{index} is being reassigned", topic.name));
             }
+            let key = (topic.id, index as i32);
+            let flags = ReplicaFlags::of(image);
+            if commit_rules::of(image, key) == CommitRule::Switching
+                || !flags.requests(key, partition).is_empty()
+                || partition
+                    .isr
+                    .iter()
+                    .any(|it| flags.has(Flag::LostLog, *it, key))
+            {
+                return Some(format!(
+                    "a change of {}-{index} waits for its leader: {:?} in {partition:?}",
+                    topic.name,
+                    flags.requests(key, partition)
+                ));
+            }
             let wanted = if *topic.name == *ARCHIVE || CHANGING.contains(&&*topic.name) {
                 partition.replicas.len().max(2)
             } else if PULSED.contains(&&*topic.name) {
@@ -229,7 +251,7 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             } else {
                 REPLICAS
             };
-            if partition.isr.len() < nodes.min(wanted) {
+            if partition.isr.len() < nodes.min(wanted.max(partition.replicas.len())) {
                 return Some(format!(
                     "{}-{index} has only {:?} in sync of {:?}, led by {:?}",
                     topic.name, partition.isr, partition.replicas, partition.leader
@@ -245,6 +267,18 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
 /// # Errors
 /// The first difference.
 pub fn compare(machines: &[Machine]) -> Result<()> {
+    compare_replicas(machines, false)
+}
+
+/// As [`compare`], but a replica may lack the newest records, as a member of a quorum does.
+///
+/// # Errors
+/// The first difference.
+pub fn compare_common_offsets(machines: &[Machine]) -> Result<()> {
+    compare_replicas(machines, true)
+}
+
+fn compare_replicas(machines: &[Machine], may_trail: bool) -> Result<()> {
     let servers = machines.iter().filter_map(Machine::server);
     let servers: Vec<_> = servers.collect();
     let Some(image) = servers.first().map(|server| server.image()) else {
@@ -272,7 +306,7 @@ pub fn compare(machines: &[Machine]) -> Result<()> {
                     || CHANGING.contains(&&*topic.name)
                     || one.len() == two.len();
                 ensure!(
-                    is_whole,
+                    is_whole || may_trail,
                     "replicas of {name} have {} and {} records",
                     one.len(),
                     two.len()

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use dlog_sim::{Feature, Features};
 
-/// Seeds for one, three and four machines that CI runs with the default options.
-const DEFAULT_LENGTH_SEEDS: [u64; 3] = [32715, 53304, 139731];
+/// Seeds for one, three, four and five machines that CI runs at the default length.
+const DEFAULT_LENGTH_SEEDS: [u64; 4] = [32715, 53304, 139731, 959];
 
 fn simulation() -> Command {
     Command::new(env!("CARGO_BIN_EXE_dlog-sim"))
@@ -82,24 +82,29 @@ fn an_empty_search_is_refused() {
     }
 }
 
-fn passes(seed: u64) {
-    let status = simulation().arg(format!("--seed={seed}")).status();
-    assert!(status.unwrap().success());
+fn passes(seed: u64, nodes: u8) {
+    let options = [format!("--seed={seed}"), format!("--nodes={nodes}")];
+    assert!(simulation().args(options).status().unwrap().success());
 }
 
 #[test]
 fn default_length_run_of_one_node() {
-    passes(DEFAULT_LENGTH_SEEDS[0]);
+    passes(DEFAULT_LENGTH_SEEDS[0], 1);
 }
 
 #[test]
 fn default_length_run_of_three_nodes() {
-    passes(DEFAULT_LENGTH_SEEDS[1]);
+    passes(DEFAULT_LENGTH_SEEDS[1], 3);
 }
 
 #[test]
 fn default_length_run_of_four_nodes() {
-    passes(DEFAULT_LENGTH_SEEDS[2]);
+    passes(DEFAULT_LENGTH_SEEDS[2], 4);
+}
+
+#[test]
+fn default_length_run_of_five_nodes() {
+    passes(DEFAULT_LENGTH_SEEDS[3], 5);
 }
 
 /// Accidents take long, and have their own test.
@@ -176,7 +181,7 @@ fn topics_that_change_between_compaction_and_tiering_lose_nothing() {
             transactions,
         ]);
         command.arg("--with=changes,compaction,tiering");
-        command.arg("--without=mirror,recovery,accidents,restore,recreation,groups,share-groups,conditions,secure,delete-records");
+        command.arg("--without=mirror,recovery,accidents,restore,recreation,groups,share-groups,conditions,secure,delete-records,quorum");
         assert!(command.status().unwrap().success());
     }
 }
@@ -201,6 +206,13 @@ fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
 #[test]
 fn an_expired_backup_without_its_segments_is_no_damage() {
     survives_lost_disks("196", "4", "5");
+}
+
+#[test]
+fn a_backup_that_expired_after_the_last_tail_is_no_damage() {
+    let mut command = simulation();
+    command.args(["--seed=70200753", "--nodes=4", "--without=quorum"]);
+    assert!(command.status().unwrap().success());
 }
 
 #[test]
@@ -229,7 +241,8 @@ fn a_topic_that_is_created_during_a_quick_restart_gets_all_replicas() {
 fn a_queue_goes_on_after_a_recovery_that_has_lost_its_state() {
     let mut command = simulation();
     command.args(["--seed", "54100004", "--nodes", "3", "--work", "4"]);
-    assert!(command.arg("--with=queues").status().unwrap().success());
+    command.args(["--with=queues", "--without=quorum"]);
+    assert!(command.status().unwrap().success());
 }
 
 #[test]
@@ -271,7 +284,7 @@ fn a_cluster_survives_a_faulty_disk() {
 fn a_repaired_replica_stays_in_the_isr() {
     assert!(
         simulation()
-            .arg("--seed=68400022")
+            .args(["--seed=68400022", "--without=quorum"])
             .status()
             .unwrap()
             .success()

@@ -5,6 +5,7 @@
 
 mod admin;
 mod classic;
+mod commit_rule;
 mod counter;
 mod erase;
 pub mod keyed;
@@ -45,6 +46,7 @@ use parking_lot::Mutex;
 use crate::ledger::Ledger;
 pub use admin::{Admin, Scope};
 pub use classic::read_in_group;
+pub use commit_rule::switch_commit_rules;
 pub use counter::Counter;
 pub use erase::set_and_erase;
 pub use operate::{Machines, Order, operate};

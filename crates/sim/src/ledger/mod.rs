@@ -3,6 +3,17 @@
 //! It has all records that leaders have committed, in this cluster and at the source of its mirror. From them and from the settings
 //! it derives the allowed log start, the outcome of each transaction, and the newest value of each key.
 //!
+//! The rules are:
+//!
+//! * A fetch returns the committed records at their offsets, and omits only those that deletion or compaction may have removed.
+//! * The log start offset advances only through retention, `DeleteRecords`, disabled tiering, or a mirror's source.
+//! * A `read_committed` consumer receives no record of an open or aborted transaction.
+//! * No value outlives its tombstone. A value that compaction has removed from all replicas reappears only from a restore or an old
+//!   disk.
+//! * A timestamp lookup returns the first record at or after the timestamp.
+//!
+//! These modules check them:
+//!
 //! * `observe` reads the servers after each step, and so before compaction. `entries` reads their logs.
 //! * `policy` and `partition` decide which records may be missing.
 //! * `answers` checks fetches and lookups.

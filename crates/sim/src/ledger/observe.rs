@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use dlog_backup::recovered_metadata::{is_internal, is_recovered};
 use dlog_broker_context::BrokerState;
+use dlog_metadata::commit_rules::{self, TopicRule};
 use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::PartitionId;
 use dlog_storage::Log;
@@ -133,6 +134,9 @@ impl Ledger {
             });
             if let Some(met) = of_source {
                 topic.met.extend(met.iter().chain([Feature::Mirror]));
+            }
+            if commit_rules::of_topic(&server.image, image.id) == Some(&TopicRule::Quorum) {
+                topic.met.extend([Feature::Quorum]);
             }
             topic.note_partitions(image);
             topic.policies.retain(|(known, _)| *known != policy);

@@ -1,4 +1,6 @@
 //! The ways to lose the only copy of offloaded records. Each happens to a new topic in a healthy cluster, and must lose nothing.
+//!
+//! They are a missing segment or manifest, the wrong bucket, an unclean election, and an old disk snapshot.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

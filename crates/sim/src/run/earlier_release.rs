@@ -9,9 +9,9 @@ use anyhow::{Context as _, Result};
 use dlog_broker_cluster::{Command, Registration};
 use dlog_client::ConfigResource;
 use dlog_controller::elections::LostData;
-use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::topic::needed_version;
 use dlog_metadata::record::VOTES_VERSION;
+use dlog_metadata::{MetadataImage, commit_rules};
 use dlog_storage::disk::Disk as _;
 
 use super::World;
@@ -42,7 +42,8 @@ impl World {
     pub(super) fn admits_earlier_release(&self) -> Result<bool> {
         let image = self.image()?;
         let mut settings = image.topics().flat_map(|topic| topic.configs.iter());
-        Ok(settings.all(|(name, value)| needed_version(name, value) < Some(VOTES_VERSION)))
+        Ok(commit_rules::topics(&image).next().is_none()
+            && settings.all(|(name, value)| needed_version(name, value) < Some(VOTES_VERSION)))
     }
 
     /// See the module's documentation.

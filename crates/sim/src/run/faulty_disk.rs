@@ -4,6 +4,9 @@
 //! controller has at most one bad voter. A single server has no second copy, so its files are not damaged. In one variant all
 //! replicas of a partition are damaged, each in another segment.
 //!
+//! The disk flips bits, loses sectors, truncates or deletes files, ignores syncs, or returns errors. As on Linux, a failed sync marks
+//! its pages as clean, so they stay readable until they are evicted but are never written.
+//!
 //! After each fault, every server must start, and every verified replica must contain all committed records. Within 60 s of the
 //! cluster becoming healthy, all replicas must be readable and equal.
 

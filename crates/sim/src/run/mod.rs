@@ -19,6 +19,7 @@ mod silent_loss;
 mod slow_jobs;
 mod store;
 mod tiered;
+mod trailing;
 mod work;
 mod world;
 
@@ -41,8 +42,11 @@ const FINISH_TIMEOUT_MS: u64 = 300_000;
 /// Time limit for the cluster to become healthy after that, in ms.
 const HEAL_TIMEOUT_MS: u64 = 60_000;
 
-/// Number of nodes that found a cluster. A further machine joins later.
+/// Number of nodes that found a cluster. A fourth machine joins later.
 const FOUNDERS: usize = 3;
+
+/// Number of machines in a large cluster. All of them are founders and voters, and the topics of clients have a replica on each.
+pub const LARGE_CLUSTER: usize = 5;
 
 /// The topic that the workers read.
 pub const INPUT: &str = "numbers";
@@ -80,7 +84,7 @@ pub fn shown_ms() -> u64 {
 pub struct Options {
     /// Determines everything in the run.
     pub seed: u64,
-    /// Number of machines: one for a single server, or three for a cluster. A fourth machine joins and leaves.
+    /// Number of machines: one for a single server, or three or five for a cluster. A fourth machine joins and leaves.
     pub nodes: u8,
     /// Time in which clients work and faults happen, in simulated ms.
     pub work_ms: u64,
@@ -179,6 +183,9 @@ impl World {
         }
         if self.has(Feature::Recovery) {
             self.lose_disks_and_recover()?;
+            if self.has(Feature::Quorum) {
+                self.set_commit_default("quorum")?;
+            }
             let work = self.begin_work_after_recovery()?;
             if self.has(Feature::Changes) {
                 self.suffer(work_ms / 2)?;
@@ -189,6 +196,12 @@ impl World {
         }
         if self.has(Feature::Queues) && !are_slow_jobs_first {
             self.run_slow_jobs()?;
+        }
+        if self.has(Feature::Quorum)
+            && self.machines.len() > 1
+            && self.random.chance(trailing::PERCENT)
+        {
+            return self.outlast_trailing_members();
         }
         self.expect_no_damage_report()?;
         // The next phase creates a topic with one replica, which could not be repaired.

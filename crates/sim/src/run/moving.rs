@@ -347,7 +347,9 @@ impl World {
 
     /// *The copy of a topic that the source has created again keeps exactly its records.*
     fn check_replaced_topic(&self) -> Result<()> {
-        let server = self.machines[0].server().context("a server is down")?;
+        let mut servers = self.machines.iter().filter_map(|it| it.server());
+        let server = servers.find(|it| it.partitions.partition(REPLACED, 0).is_some());
+        let server = server.context("no server has the replaced topic")?;
         let offsets = Vec::from_iter(watch::records(&server, REPLACED, 0)?.into_keys());
         ensure!(
             offsets.iter().copied().eq(0..FEW.into()),

@@ -28,7 +28,7 @@ pub(super) const FOREVER_MS: u64 = 3_600_000;
 pub(super) const LOOK_INTERVAL_MS: u64 = 50;
 
 /// Time limit for followers to learn the last high watermark, in ms.
-const FOLLOW_BOUND_MS: u64 = 5_000;
+pub(super) const FOLLOW_BOUND_MS: u64 = 5_000;
 
 /// A node that served at the start of the phase.
 #[derive(Clone, Copy)]

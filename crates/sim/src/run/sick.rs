@@ -2,6 +2,9 @@
 //!
 //! The other phases end all faults before they check progress. So they miss a cluster that waits for a sick node. Here no operator
 //! helps during the fault, and the clients have the long default timeouts.
+//!
+//! The node keeps running with a slow, hanging or full disk, blocked workers, an unreachable port or a broken link. If all disks
+//! stall together, no node may be marked as degraded.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dlog_metadata::verdicts;

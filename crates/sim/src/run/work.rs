@@ -8,9 +8,9 @@ use dlog_backup::recovered_metadata::is_internal;
 use dlog_client::ClientConfig;
 
 use super::moving::FIRSTS;
-use super::{
-    CHANGING, FOUNDERS, INPUT, JOBS, OUTPUT, RECREATED, STATES, TABLE, TASKS, Task, World,
-};
+use super::progress::FOLLOW_BOUND_MS;
+use super::world::founder_count;
+use super::{CHANGING, INPUT, JOBS, OUTPUT, RECREATED, STATES, TABLE, TASKS, Task, World};
 use crate::clients::queue::{Queue, check_alarm};
 use crate::clients::tiered::{self, OFFLOADING};
 use crate::clients::{
@@ -48,11 +48,16 @@ impl Work {
 impl World {
     /// Starts the servers, and creates the users.
     pub(super) fn start(&mut self) -> Result<()> {
-        for machine in self.machines.iter_mut().take(FOUNDERS) {
+        let founders = founder_count(self.machines.len());
+        for machine in self.machines.iter_mut().take(founders) {
             machine.is_in_use = true;
             machine.start()?;
         }
-        self.create_users()
+        self.create_users()?;
+        if self.has(Feature::Quorum) {
+            self.set_commit_default("quorum")?;
+        }
+        Ok(())
     }
 
     pub(super) fn create_users(&mut self) -> Result<()> {
@@ -156,6 +161,10 @@ impl World {
             working.push(self.begin("the guest", secure::trespass(shared.clone())));
             working.push(self.begin("the greedy client", secure::exceed_quota(shared.clone())));
         }
+        if self.has(Feature::Quorum) && self.machines.len() > 1 {
+            let switching = clients::switch_commit_rules(shared.clone(), &[INPUT, OUTPUT, TABLE]);
+            working.push(self.begin("the switch of commit rules", switching));
+        }
         if self.has(Feature::Operations) && self.machines.len() > 1 {
             working.push(self.begin(
                 "the operator",
@@ -203,6 +212,10 @@ impl World {
         self.wait(Observer::DELAY_MS)?;
         self.shared.ledger.lock().check_clients()?;
         self.heal()?;
+        if self.has(Feature::Quorum) {
+            watch::compare_common_offsets(&self.machines)?;
+            return self.wait_for_equal_replicas(FOLLOW_BOUND_MS, "replication");
+        }
         watch::compare(&self.machines)
     }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use super::lost_disks::Lost;
 use super::moving::{SOURCE, Source};
 use super::store::Store;
-use super::{FINISH_TIMEOUT_MS, FOUNDERS, HEAL_TIMEOUT_MS, Options, SHOWN_MS};
+use super::{FINISH_TIMEOUT_MS, FOUNDERS, HEAL_TIMEOUT_MS, LARGE_CLUSTER, Options, SHOWN_MS};
 use crate::clients::queue::Queue;
 use crate::clients::{Machines, Order, Shared, secure};
 use crate::faults::{Fault, FaultInjector};
@@ -70,11 +70,20 @@ fn ips(machines: usize) -> Vec<IpAddr> {
     all.take(machines).collect()
 }
 
+/// The number of these machines that run from the start.
+pub(super) fn founder_count(machines: usize) -> usize {
+    if machines == LARGE_CLUSTER {
+        machines
+    } else {
+        machines.min(FOUNDERS)
+    }
+}
+
 /// The machines that found a cluster; none for a single server.
 fn founders(ips: &[IpAddr]) -> &[IpAddr] {
     match ips.len() {
         1 => &[],
-        nodes => &ips[..FOUNDERS.min(nodes)],
+        nodes => &ips[..founder_count(nodes)],
     }
 }
 
@@ -101,7 +110,7 @@ impl World {
             lost: None,
             clients: Process::begin(0)?,
             shared: Shared::new(config, 1, random.next()),
-            orders: Machines::new(founders(&ips), ips.get(FOUNDERS).copied()),
+            orders: Machines::new(founders(&ips), ips.get(founder_count(ips.len())).copied()),
             faults: FaultInjector::new(random.next()),
             watch: Watch::default(),
             observer: Some(Observer::default()),
@@ -133,7 +142,7 @@ impl World {
         let replicas = match nodes {
             // The default, so that the topics get more replicas in a larger cluster.
             1 if self.has(Feature::Recovery) => -1,
-            nodes => nodes.min(FOUNDERS) as i16,
+            nodes => founder_count(nodes) as i16,
         };
         self.shared = self.shared.fork(config, replicas);
         let hosts = ips.into_iter().chain([CLIENTS, SOURCE]).collect();

@@ -1,4 +1,5 @@
-//! Checks that each member of an ISR has all committed records on its disk.
+//! Checks that each member of an ISR has all committed records on its disk. If the partition commits by quorum, a majority must
+//! have them, and so must the leader.
 //!
 //! This is the rule that makes an election safe. Clients notice a broken rule only if the wrong replica is elected at the wrong
 //! moment. This check notices it in the millisecond in which it breaks.
@@ -9,8 +10,9 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use dlog_broker_context::BrokerState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
-use dlog_metadata::{MetadataImage, TopicImage};
-use dlog_storage::FlushPolicy;
+use dlog_metadata::{MetadataImage, TopicImage, commit_rules};
+use dlog_replication::quorum::majority;
+use dlog_storage::{FlushPolicy, Log};
 use uuid::Uuid;
 
 /// The id of a topic, and the index of a partition.
@@ -20,13 +22,21 @@ pub type PartitionKey = (Uuid, i32);
 #[derive(Debug, Default)]
 pub struct Commits {
     /// The highest high watermark that any leader of a partition has had.
-    ends: BTreeMap<PartitionKey, i64>,
+    ends: BTreeMap<PartitionKey, Commit>,
+}
+
+/// The newest commit of a partition.
+#[derive(Clone, Copy, Debug, Default)]
+struct Commit {
+    end: i64,
+    /// The leader epoch of the last committed record, if the leader had that record.
+    record_epoch: Option<i32>,
 }
 
 impl Commits {
     /// Records before this offset are committed.
     pub fn end(&self, partition: PartitionKey) -> i64 {
-        self.ends.get(&partition).copied().unwrap_or(0)
+        self.ends.get(&partition).map_or(0, |it| it.end)
     }
 
     /// Reads the high watermarks of a leader, which may be deposed. Returns the partitions with new committed records.
@@ -35,9 +45,12 @@ impl Commits {
         let hosted = |topic: &Arc<TopicImage>| server.partitions.topic_by_id(topic.id);
         for topic in newest.topics().filter_map(hosted) {
             for partition in topic.partitions().iter().filter(|one| one.leads()) {
-                let high_watermark = partition.log().map_or(0, |log| log.high_watermark());
-                if high_watermark > self.end(partition.key()) {
-                    self.ends.insert(partition.key(), high_watermark);
+                let Ok(log) = partition.log() else { continue };
+                let end = log.high_watermark();
+                if end > self.end(partition.key()) {
+                    let record_epoch = log.epoch_at(end - 1);
+                    let commit = Commit { end, record_epoch };
+                    self.ends.insert(partition.key(), commit);
                     advanced.push(partition.key());
                 }
             }
@@ -67,34 +80,51 @@ impl Commits {
         let Some((topic, state)) = topic.and_then(|it| Some((it, it.partition(index)?))) else {
             return Ok(());
         };
-        let committed_end = self.end((id, index));
+        let key = (id, index);
+        let commit = self.ends.get(&key).copied().unwrap_or_default();
+        let (flags, mut lacking) = (ReplicaFlags::of(newest), Vec::new());
+        let needs_votes = commit_rules::of(newest, key).needs_votes(state);
+        let mut may_lack = 0;
+        if needs_votes {
+            may_lack = state.isr.len() - majority(state.isr.len());
+        }
         let is_member = |server: &&Arc<BrokerState>| state.isr.contains(&server.node_id());
         for member in servers.iter().filter(is_member) {
             let node = member.node_id();
-            if damaged.contains(&node)
-                && ReplicaFlags::of(newest).has(Flag::Unverified, node, (id, index))
-            {
+            let is_suspect = damaged.contains(&node) && flags.has(Flag::Unverified, node, key);
+            if is_suspect || flags.has(Flag::LostLog, node, key) {
                 continue;
             }
-            let Some(durable_end) = durable_end(member, (id, index)) else {
+            let Some(log) = flushed_log(member, key) else {
                 continue;
             };
+            // Only a member of a quorum can have other records at committed offsets.
+            let epochs = log.epoch_at(commit.end - 1).zip(commit.record_epoch);
+            let has_diverged =
+                needs_votes && epochs.is_some_and(|(own, committed)| own != committed);
             ensure!(
-                durable_end >= committed_end,
-                "an in-sync replica lacks committed records: {}-{index} is committed before offset {committed_end}, but the \
-                 disk of node {} has it only before {durable_end}; {state:?}",
+                state.leader != Some(node) || (log.log_end_offset() >= commit.end && !has_diverged),
+                "a leader lacks committed records: {}-{index} is committed before offset {}; {state:?}",
                 topic.name,
-                member.node_id()
+                commit.end
             );
+            if log.durable_end() < commit.end || has_diverged {
+                lacking.push((node, log.durable_end()));
+            }
         }
+        ensure!(
+            lacking.len() <= may_lack,
+            "an in-sync replica lacks committed records: {}-{index} is committed before offset {}, but these nodes have it on disk \
+             only before these offsets, or have diverged: {lacking:?}; {state:?}",
+            topic.name,
+            commit.end
+        );
         Ok(())
     }
 }
 
-/// Records before this offset are on the disk of a server. `None` if it has no open log of the partition, or if the topic commits
-/// records before they are flushed.
-fn durable_end(server: &BrokerState, (id, index): PartitionKey) -> Option<i64> {
-    let topic = server.partitions.topic_by_id(id)?;
-    let log = topic.partition(index)?.log().ok()?;
-    (log.config().flush == FlushPolicy::Always).then(|| log.durable_end())
+/// The log of a partition on a server. `None` if it is not open, or if the topic commits records before they are flushed.
+fn flushed_log(server: &BrokerState, key: PartitionKey) -> Option<Arc<Log>> {
+    let log = server.partitions.by_key(key)?.log().ok()?.clone();
+    (log.config().flush == FlushPolicy::Always).then_some(log)
 }
