@@ -39,6 +39,7 @@ mod node_changes;
 mod open_files;
 mod permissions;
 mod queue_commands;
+mod quorum;
 mod quotas;
 mod redrive;
 mod refused_apis;

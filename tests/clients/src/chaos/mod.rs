@@ -39,6 +39,9 @@ pub struct ChaosOptions {
     /// With TLS on all connections, and clients that log in.
     #[arg(long)]
     pub secure: bool,
+    /// All topics commit by quorum, including the internal ones.
+    #[arg(long)]
+    pub quorum: bool,
     /// The server's program instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
@@ -57,6 +60,7 @@ impl ChaosOptions {
             plain: false,
             // Both kinds of connections take their turns.
             secure: rand::random(),
+            quorum: false,
             dlog: Some(program),
             all,
         }
@@ -100,11 +104,12 @@ fn one_run(root: &std::path::Path, programs: &Programs, options: &ChaosOptions) 
         Err(error) => {
             println!("  what it left is in {}", folder.display());
             bail!(
-                "{error:#} (again: cargo xtask chaos --seed {seed} --minutes {} --nodes {}{}{})",
+                "{error:#} (again: cargo xtask chaos --seed {seed} --minutes {} --nodes {}{}{}{})",
                 options.minutes,
                 options.nodes,
                 if options.plain { " --plain" } else { "" },
-                if options.secure { " --secure" } else { "" }
+                if options.secure { " --secure" } else { "" },
+                if options.quorum { " --quorum" } else { "" }
             )
         }
     }

@@ -103,7 +103,12 @@ pub fn run(
     };
     let start = |folder: &Path| {
         let nodes = options.nodes.into();
-        Cluster::start_apart(&programs.dlog, folder, nodes, setup)
+        let cluster = Cluster::start_apart(&programs.dlog, folder, nodes, setup)?;
+        if options.quorum {
+            let set = || cluster.operator().run("config set dlog.commit=quorum");
+            crate::retry("the commit rule", set)?;
+        }
+        Ok(cluster)
     };
     run_on(programs, &load, start, |run| {
         let level = if can_inject {

@@ -1,0 +1,154 @@
+//! Commits by quorum, and five voters.
+
+#![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
+
+use dlog_system_tests::cluster::Cluster;
+use dlog_system_tests::operator::Operator;
+use dlog_system_tests::server::binary;
+use dlog_system_tests::{retry, wait_for};
+use tempfile::TempDir;
+
+const TOPIC: &str = "orders";
+
+/// With these settings, a paused node stays in the ISR for longer than any test runs.
+const NO_EVICTION: [(&str, &str); 3] = [
+    ("broker.session.timeout.ms", "600000"),
+    ("replica.lag.time.max.ms", "600000"),
+    ("dlog.degraded.auto", "false"),
+];
+
+/// A cluster with a topic that commits by quorum, and has one partition with a replica on each node.
+struct Site {
+    cluster: Cluster,
+    /// The leader, and then its followers. The last one is not the controller.
+    nodes: Vec<usize>,
+    _dir: TempDir,
+}
+
+impl Site {
+    fn start(count: usize, settings: &[(&str, &str)]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start_here(&binary().unwrap(), dir.path(), count, settings).unwrap();
+        let create = format!(
+            "topic create {TOPIC} --if-not-exists --partitions 1 --replicas {count} --config dlog.commit=quorum --config min.insync.replicas={}",
+            count / 2 + 1
+        );
+        retry("the topic", || cluster.operator().run(&create)).unwrap();
+        cluster.operator().produce(TOPIC, "0").unwrap();
+        let leader = cluster.places().unwrap()[&cluster.partitions(TOPIC).unwrap()[0].leader];
+        let controller = cluster.controller().unwrap();
+        let mut nodes = Vec::from_iter(0..count);
+        nodes.sort_by_key(|it| (*it != leader, Some(*it) != controller));
+        Self {
+            cluster,
+            nodes,
+            _dir: dir,
+        }
+    }
+
+    /// Commands that connect to one node first.
+    fn at(&self, node: usize) -> Operator {
+        let address = self.cluster.address(node).to_string();
+        self.cluster.operator().at(&address)
+    }
+
+    fn until_status(&self, node: usize, text: &str) {
+        wait_for(text, || {
+            let output = self.at(node).command("cluster status").output().ok()?;
+            let status = String::from_utf8_lossy(&output.stdout);
+            status.contains(text).then_some(())
+        })
+        .unwrap();
+    }
+
+    /// Pauses the last follower, and commits the records 1 to 3 without it.
+    fn let_follower_trail(&mut self) {
+        let leader = self.nodes[0];
+        self.until_isr_lag(0);
+        self.cluster.pause(self.nodes[2]).unwrap();
+        for number in ["1", "2", "3"] {
+            self.at(leader).produce(TOPIC, number).unwrap();
+        }
+        self.until_isr_lag(3);
+    }
+
+    fn until_isr_lag(&self, records: usize) {
+        let line = format!("\ndlog_isr_lag_records {records}\n");
+        wait_for(&line, || {
+            let metrics = self.cluster.http(self.nodes[0], "/metrics").ok()?;
+            metrics.contains(&line).then_some(())
+        })
+        .unwrap();
+    }
+
+    fn assert_serves(&self, node: usize, numbers: &[usize]) {
+        let read = retry("a read", || self.at(node).numbers(TOPIC)).unwrap();
+        assert_eq!(read, numbers);
+    }
+}
+
+#[test]
+fn a_paused_follower_delays_no_write_and_its_lag_is_reported() {
+    let mut site = Site::start(3, &NO_EVICTION);
+    site.let_follower_trail();
+    let leader = site.nodes[0];
+    site.assert_serves(leader, &[0, 1, 2, 3]);
+    wait_for("the lag in the console", || {
+        let nodes = site.cluster.http(leader, "/api/v1/nodes").ok()?;
+        nodes.contains(r#""isr_lag":"3""#).then_some(())
+    })
+    .unwrap();
+    site.cluster.resume(site.nodes[2]).unwrap();
+    site.until_isr_lag(0);
+}
+
+#[test]
+fn a_trailing_member_does_not_replace_a_leader_that_has_more_records() {
+    let mut site = Site::start(3, &NO_EVICTION);
+    site.let_follower_trail();
+    let nodes = site.nodes.clone();
+    // The paused follower is killed too, because its socket may contain the records.
+    for node in nodes.iter().rev() {
+        site.cluster.pause(*node).unwrap();
+    }
+    nodes.iter().for_each(|it| site.cluster.kill(*it).unwrap());
+    // Only the former leader and the trailing member vote. The member that confirmed the records stays down.
+    for node in [nodes[2], nodes[0]] {
+        site.cluster.launch(node).unwrap();
+    }
+    site.until_status(nodes[0], "a majority of the in-sync replicas is enough");
+    site.cluster.launch(nodes[1]).unwrap();
+    site.cluster.until_whole().unwrap();
+    site.assert_serves(nodes[2], &[0, 1, 2, 3]);
+    site.cluster.operator().run("cluster verify").unwrap();
+}
+
+#[test]
+fn a_forced_quorum_reports_that_its_survivor_may_lack_records() {
+    let mut site = Site::start(3, &NO_EVICTION);
+    site.let_follower_trail();
+    let nodes = site.nodes.clone();
+    for node in &nodes {
+        site.cluster.pause(*node).unwrap();
+    }
+    nodes.iter().for_each(|it| site.cluster.kill(*it).unwrap());
+    let dir = site.cluster.data_dir(nodes[2]).display();
+    let command = format!("cluster force-quorum --others-are-lost --data-dir {dir}");
+    let report = site.cluster.operator().run(&command).unwrap();
+    assert!(report.contains("are lost: orders-0"), "{report}");
+    site.cluster.launch(nodes[2]).unwrap();
+    site.assert_serves(nodes[2], &[0]);
+}
+
+#[test]
+fn five_nodes_accept_writes_after_the_controller_and_another_node_fail() {
+    let mut site = Site::start(5, &[]);
+    let (nodes, survivor) = (site.nodes.clone(), site.nodes[4]);
+    site.until_status(survivor, "tolerates 2 more node failure(s)");
+    for node in &nodes[..2] {
+        site.cluster.kill(*node).unwrap();
+    }
+    site.until_status(survivor, "tolerates 0 more node failure(s)");
+    retry("a write", || site.at(survivor).produce(TOPIC, "1")).unwrap();
+    site.assert_serves(survivor, &[0, 1]);
+}
