@@ -103,7 +103,9 @@ fn sole_copies(image: &MetadataImage, node: i32) -> Vec<PathBuf> {
             if state.isr.iter().all(|member| *member == node) {
                 paths.push(disks::log_dir(&topic.name, index));
                 // Without `runs`, the node cannot rule out that it was restored from a backup.
-                paths.extend(["journal", "runs"].map(|it| Path::new(DATA_DIR).join(it)));
+                // Without `running`, it cannot rule out that an earlier release has run, and discards the journal.
+                let files = ["journal", "runs", "running"];
+                paths.extend(files.map(|it| Path::new(DATA_DIR).join(it)));
             }
         }
     }
