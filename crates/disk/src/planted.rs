@@ -170,11 +170,13 @@ pub enum Fault {
     ImmediateSwitch,
     /// A majority commits records of earlier leader epochs.
     QuorumOfEarlierEpoch,
+    /// A node stops accounting for the uncopied records of a partition when that moves to other nodes.
+    MovedRecordsForgotten,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 82] = [
+    pub const ALL: [Self; 83] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -257,6 +259,7 @@ impl Fault {
         Self::LostLogVotes,
         Self::ImmediateSwitch,
         Self::QuorumOfEarlierEpoch,
+        Self::MovedRecordsForgotten,
     ];
 }
 

@@ -63,6 +63,7 @@ struct State {
     max_delay_ms: u64,
     writes: u64,
     faults: SimFaults,
+    refuses_manifests: bool,
     random: SplitMix,
 }
 
@@ -74,9 +75,13 @@ impl fmt::Debug for SimObjects {
 
 impl State {
     fn write(&mut self, write: Write, now_ms: i64) -> Result<Version, Failure> {
+        let is_manifest = write.name.ends_with("/manifest");
+        if is_manifest && self.refuses_manifests {
+            return Err(Failure::new(ErrorKind::Unavailable, "the write failed"));
+        }
         let stored = self.objects.get(&write.name).map(|object| &object.version);
         let is_unconditional = self.faults.ignores_conditions
-            || (is_planted(Fault::UnconditionalReplace) && write.name.ends_with("/manifest"));
+            || (is_planted(Fault::UnconditionalReplace) && is_manifest);
         if stored != write.replaces.as_ref() && !is_unconditional {
             return Err(Failure::conflict());
         }
@@ -126,6 +131,7 @@ impl SimObjects {
             max_delay_ms: MAX_DELAY_MS,
             writes: 0,
             faults: SimFaults::default(),
+            refuses_manifests: false,
             random: SplitMix(seed),
         };
         Arc::new(Self {
@@ -167,6 +173,12 @@ impl SimObjects {
             // The name is free.
             let _ = state.write(write, (self.clock)());
         }
+    }
+
+    /// Makes each write of a manifest fail, or ends that fault. New leaders then cannot copy records, but tails are written.
+    #[doc(hidden)]
+    pub fn refuse_manifests(&self, is_refusing: bool) {
+        self.state.lock().refuses_manifests = is_refusing;
     }
 
     fn is_cut(&self) -> bool {

@@ -110,6 +110,7 @@ pub const SEARCHES: &[Search] = &[
     (Fault::LostLogVotes,            "--nodes 5 --work 5 --queues --without queues --with quorum", 1..=2000),
     (Fault::ImmediateSwitch,         QUORUM, 1..=2000),
     (Fault::QuorumOfEarlierEpoch,    QUORUM, 1..=2000),
+    (Fault::MovedRecordsForgotten,   "--nodes 3 --work 1 --plain --with copies", 1..=200),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

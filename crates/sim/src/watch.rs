@@ -27,7 +27,7 @@ use uuid::Uuid;
 use self::commits::{Commits, PartitionKey};
 pub use self::report::report;
 use crate::machine::Machine;
-use crate::run::{ARCHIVE, CHANGING, LARGE_CLUSTER, PULSED};
+use crate::run::{ARCHIVE, CHANGING, LARGE_CLUSTER, MOVED, PULSED};
 
 /// Number of metadata states that are kept, to check nodes that apply their entries later.
 const MAX_STATES: usize = 5_000;
@@ -246,7 +246,7 @@ fn problem_in(image: &MetadataImage, nodes: usize) -> Option<String> {
             }
             let wanted = if *topic.name == *ARCHIVE || CHANGING.contains(&&*topic.name) {
                 partition.replicas.len().max(2)
-            } else if PULSED.contains(&&*topic.name) {
+            } else if *topic.name == *MOVED || PULSED.contains(&&*topic.name) {
                 partition.replicas.len()
             } else {
                 REPLICAS

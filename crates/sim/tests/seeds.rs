@@ -199,6 +199,14 @@ fn no_accident_loses_offloaded_records() {
 }
 
 #[test]
+fn the_store_does_not_claim_the_uncopied_records_of_a_moved_partition() {
+    let mut command = simulation();
+    command.args(["--seed", "5", "--nodes", "3", "--work", "1"]);
+    command.args(["--plain", "--with", "copies"]);
+    assert!(command.status().unwrap().success());
+}
+
+#[test]
 fn a_single_server_is_recovered_after_the_loss_of_its_disk() {
     survives_lost_disks("21", "1", "7");
 }

@@ -4,9 +4,29 @@
 //! records that the earlier leader has not copied. So a node also waits for the records that it has as a follower, or has
 //! found in its logs.
 
-use dlog_broker_node::partitions::{Partition, PartitionKey};
+use std::collections::BTreeMap;
 
-use super::{Remote, Session, marks};
+use dlog_broker_node::partitions::{Partition, PartitionKey, state_in};
+use dlog_storage::planted::{Fault, is_planted};
+
+use super::handover::Replica;
+use super::{Remote, Session, marks, periods};
+
+/// Takes the current state of all partitions, and returns the time for the next tail, by the monotonic clock.
+pub(super) fn until_ms(remote: &Remote, session: &Session) -> Option<i64> {
+    let own_ms = session.completeness.lock().update(remote, session);
+    if is_planted(Fault::MovedRecordsForgotten) {
+        return own_ms;
+    }
+    let (image, mut handovers) = (remote.cluster.image(), session.handovers.lock());
+    handovers.update(replicas(remote), own_ms, remote.node.monotonic_ms());
+    let is_copied = |key: PartitionKey| {
+        let topic = remote.partitions.topic_by_id(key.0);
+        state_in(&image, key).is_some() && topic.is_none_or(|it| it.settings.load().is_copied)
+    };
+    handovers.forget(is_copied, |key, end| is_reached(remote, key, end));
+    handovers.until_ms(periods(&remote.node).sign_of_life_ms())
+}
 
 /// Times are those of the monotonic clock.
 #[derive(Default)]
@@ -18,8 +38,8 @@ pub(super) struct Completeness {
 }
 
 impl Completeness {
-    /// Takes the current state of all partitions, and returns the time.
-    pub(super) fn update(&mut self, remote: &Remote, session: &Session) -> Option<i64> {
+    /// Returns the time for the replicas that this node has now.
+    fn update(&mut self, remote: &Remote, session: &Session) -> Option<i64> {
         let (now_ms, all_led) = (remote.node.monotonic_ms(), session.all_led());
         let lags = all_led.iter();
         let lags = lags.map(|led| led.state.lock().progress.lag_ms(now_ms));
@@ -27,13 +47,7 @@ impl Completeness {
         if has_unknown_end(remote) {
             return self.until_ms.map(|ms| ms.min(own_ms));
         }
-        let is_reached = |(key, end): &(PartitionKey, i64)| {
-            let topic = remote.partitions.topic_by_id(key.0);
-            topic.is_none_or(|topic| {
-                let partition = topic.partition(key.1);
-                partition.is_none_or(|partition| is_copied_to(remote, partition, *end))
-            })
-        };
+        let is_reached = |(key, end): &(PartitionKey, i64)| is_reached(remote, *key, *end);
         if let Some((ms, _)) = self.next.take_if(|(_, ends)| ends.iter().all(is_reached)) {
             self.until_ms = Some(ms);
         }
@@ -45,6 +59,29 @@ impl Completeness {
         }
         self.until_ms.map(|ms| ms.min(own_ms))
     }
+}
+
+/// The replicas on this node whose records are copied.
+fn replicas(remote: &Remote) -> BTreeMap<PartitionKey, Replica> {
+    let (topics, node) = (remote.partitions.topics(), remote.node.node_id());
+    let partitions = topics.iter().flat_map(|topic| topic.partitions());
+    let replicas = partitions.filter_map(|partition| {
+        let state = &partition.standing().state;
+        let log = partition.log().ok();
+        let replica = Replica {
+            has_joined: state.isr.contains(&node) && state.partition_epoch > 0,
+            log_end: log.map_or(0, |log| log.log_end_offset()),
+        };
+        (state.replicas.contains(&node) && needs_copy(remote, partition))
+            .then_some((partition.key(), replica))
+    });
+    replicas.collect()
+}
+
+/// As [`is_copied_to`]. It is true if this node has no such partition.
+fn is_reached(remote: &Remote, key: PartitionKey, end: i64) -> bool {
+    let partition = remote.partitions.by_key(key);
+    partition.is_none_or(|partition| is_copied_to(remote, &partition, end))
 }
 
 /// Whether a replica that is not open may have uncopied records. If another node leads the partition, that node accounts for them.

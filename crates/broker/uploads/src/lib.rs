@@ -12,7 +12,7 @@
 //! * `change`: one change of a manifest; `compare`: checks a manifest against the log; `read`: batches from a log;
 //!   `upload`: segments from these batches; `whole_copy`: a new copy of the whole log.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
-//! * `complete`: the time until which the store has all records.
+//! * `complete`: the time until which the store has all records. `handover`: keeps it correct while partitions move.
 //! * `restoring`: restores partitions; `restored_log`: the appends to one of them; `attach`: its released segments.
 //!
 //! These modules are for tiered storage:
@@ -38,6 +38,7 @@ mod change;
 mod compacted;
 mod compare;
 mod complete;
+mod handover;
 mod led;
 mod marks;
 mod mend;

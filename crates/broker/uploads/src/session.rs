@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::complete::Completeness;
+use super::handover::{self, Handovers};
 use super::led::Led;
 use super::pace::Pace;
 use super::reader::Reader;
@@ -54,6 +55,7 @@ pub struct Session {
     readers: Semaphore,
     pub(super) led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
     pub(super) completeness: Mutex<Completeness>,
+    pub(super) handovers: Mutex<Handovers>,
     /// The time of the store less the monotonic time, in ms.
     clock_offset_ms: AtomicI64,
     /// Whether the store has passed a check, and has not been found unfit since.
@@ -99,6 +101,7 @@ impl Session {
             readers: Semaphore::new(PARALLEL_READS),
             led: Mutex::default(),
             completeness: Mutex::default(),
+            handovers: Mutex::default(),
             clock_offset_ms: AtomicI64::new(remote.node.now_ms() - remote.node.monotonic_ms()),
             is_checked: AtomicBool::new(false),
             has_failed_check: AtomicBool::new(false),
@@ -116,6 +119,7 @@ impl Session {
             () = scan::run(remote, self) => {}
             () = tails::run(remote, self) => {}
             () = marks::send(remote, self) => {}
+            () = handover::confirm(remote, self) => {}
             () = store_id::begin_after_recovery(remote) => {}
         }
     }

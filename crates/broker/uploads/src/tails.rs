@@ -12,7 +12,7 @@ use dlog_storage::planted::{Fault, is_planted};
 use futures_util::{StreamExt, stream};
 
 use super::led::Led;
-use super::{Failed, Remote, Session, blocking, periods, read, sleep_ms};
+use super::{Failed, Remote, Session, blocking, complete, periods, read, sleep_ms};
 
 /// The name of the problems of tails.
 pub(super) const WORK: &str = "tails";
@@ -56,10 +56,11 @@ pub(super) async fn run(remote: &Arc<Remote>, session: &Session) {
         tried_ms = Some(now_ms);
         let answered = session.answers.load(Ordering::Acquire);
         let waiting = waiting(remote, session, now_ms);
-        let complete_ms = session.completeness.lock().update(remote, session);
+        let complete_ms = complete::until_ms(remote, session);
         let is_silent = written_ms
             .is_none_or(|ms| now_ms - ms + periods.tail_ms / 2 >= periods.sign_of_life_ms());
-        if waiting.is_empty() && answered && !is_silent {
+        let is_withdrawn = complete_ms.is_none();
+        if waiting.is_empty() && answered && !is_silent && !is_withdrawn {
             continue;
         }
         let has_all_ends = now_ms - all_ends_ms >= periods.all_ends_ms();
@@ -95,7 +96,7 @@ pub(super) async fn write_last(remote: &Arc<Remote>, session: &Session) {
         remote.node.monotonic_ms() + periods.busy_wait_ms(),
     );
     if !waiting.is_empty() {
-        let complete_ms = session.completeness.lock().update(remote, session);
+        let complete_ms = complete::until_ms(remote, session);
         let ends = session.tail_ends_beyond_segments();
         // The records are in the logs, and the next leader copies them.
         let _ = write(remote, session, &periods, (waiting, ends), complete_ms).await;

@@ -140,6 +140,11 @@ impl Bucket {
         self.objects.set_faults(faults);
     }
 
+    /// Makes each write of a manifest fail, or ends that fault.
+    pub fn refuse_manifests(&self, is_refusing: bool) {
+        self.objects.refuse_manifests(is_refusing);
+    }
+
     /// Random faults.
     pub fn draw_faults(random: &mut SplitMix) -> SimFaults {
         let mut faults = SimFaults {

@@ -17,6 +17,7 @@ mod progress;
 mod sick;
 mod silent_loss;
 mod slow_jobs;
+mod stalled_move;
 mod store;
 mod tiered;
 mod trailing;
@@ -56,6 +57,8 @@ pub const OUTPUT: &str = "outputs";
 pub const RECREATED: &str = "mortal";
 /// The tiered topic of an accident. It has at most two replicas.
 pub const ARCHIVE: &str = "archive";
+/// The topic that moves while its uploads fail. It has one replica, so that none stays in place.
+pub const MOVED: &str = "moved";
 /// A compacted topic.
 const TABLE: &str = "table";
 /// The topic of the share group.
@@ -214,6 +217,12 @@ impl World {
         if self.has(Feature::Accidents) {
             self.have_accident()?;
             self.wait_for_cleaning()?;
+        }
+        if self.has(Feature::Copies)
+            && self.machines.len() > 1
+            && self.options.seed.is_multiple_of(stalled_move::ONE_IN)
+        {
+            return self.move_uncopied_partition();
         }
         if self.has(Feature::FaultyDisks) && self.random.chance(beyond_model::PERCENT) {
             return self.exceed_fault_model();

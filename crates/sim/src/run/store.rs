@@ -230,6 +230,23 @@ impl World {
         Ok(())
     }
 
+    /// Waits until the store claims to be complete until now. No node of a healthy cluster may hold that time back.
+    pub(super) fn wait_for_advancing_claim(&mut self) -> Result<()> {
+        let begun_ms = self.bucket()?.now_ms();
+        loop {
+            let plan = self.store()?.newest(&self.shared.ledger.lock())?;
+            let until_ms = plan.complete_until_ms;
+            if until_ms >= Some(begun_ms) {
+                return Ok(());
+            }
+            ensure!(
+                self.bucket()?.now_ms() < begun_ms + MAX_CATCH_UP_MS,
+                "the store still claims to be complete only until {until_ms:?}"
+            );
+            self.wait(Bucket::CATCH_UP_MS)?;
+        }
+    }
+
     /// Waits until no server reports failed uploads. Tails may have caught up while a partition still waits for its next retry.
     fn wait_for_retries(&mut self) -> Result<()> {
         let deadline_ms = self.now_ms() + MAX_CATCH_UP_MS as u64;
@@ -254,6 +271,7 @@ impl World {
     pub(super) fn check_copies(&mut self) -> Result<()> {
         self.wait_for_copies()?;
         self.wait_for_retries()?;
+        self.wait_for_advancing_claim()?;
         self.write_new_records(&[])?;
         let written_ms = self.bucket()?.now_ms();
         self.wait(Bucket::CATCH_UP_MS)?;
