@@ -233,6 +233,13 @@ impl PartitionState {
         if next.isr.is_empty() {
             return None;
         }
+        if next.isr.len() < next.min_isr_size(min_insync) {
+            // Members that an earlier target has added hold committed records that too few other replicas have.
+            let needed: Vec<_> = self.isr.difference(&next.isr).copied().collect();
+            next.replicas.extend(&needed);
+            next.removing.extend(&needed);
+            next.isr.extend(needed);
+        }
         if self
             .replicas
             .iter()
@@ -615,6 +622,26 @@ mod tests {
         let mut only_new = moves;
         only_new.isr = BTreeSet::from([4]);
         assert_eq!(only_new.reassign(&[1, 2, 3], 2, |_| true), None);
+    }
+
+    #[test]
+    fn a_cancelled_move_keeps_its_in_sync_replicas_until_enough_others_have_caught_up() {
+        let mut moving = state(&[1], Some(1))
+            .reassign(&[1, 4, 5], 2, |_| true)
+            .unwrap();
+        moving.isr.insert(4);
+        let mut cancelled = moving.reassign(&[1, 2, 3], 2, |_| true).unwrap();
+        assert_eq!(cancelled.isr, [1, 4].into());
+        assert_eq!(
+            (&cancelled.replicas[..], &cancelled.removing[..]),
+            (&[1, 2, 3, 4][..], &[4][..])
+        );
+        cancelled.isr.insert(2);
+        let finished = cancelled.finish_reassignment(2, |_| true);
+        assert_eq!(
+            (finished.replicas, finished.isr),
+            (vec![1, 2, 3], [1, 2].into())
+        );
     }
 
     #[test]

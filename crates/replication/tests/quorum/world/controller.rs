@@ -104,9 +104,6 @@ impl World {
         let is_verified = |it| next.broker(it).is_verified;
         let is_refused = election::leaves_only_unverified(&next.state, &planned, is_verified);
         require(!is_refused)?;
-        // Without votes, a changed target removes an added member at once. A single member cannot survive a fault of its disk.
-        let leaves_one_copy = !next.needs_votes() && planned.isr.len() < 2;
-        require(!(leaves_one_copy && self.has_disk_faults))?;
         self.execute(Command::Other, next, planned);
         Some(())
     }

@@ -34,8 +34,6 @@ pub struct World {
     budget: Budget,
     defect: Option<Defect>,
     slow_node: Option<NodeId>,
-    /// Whether a disk may fail, or has failed.
-    has_disk_faults: bool,
     /// The controller's metadata.
     metadata: Rc<Metadata>,
     replicas: Vec<Rc<Replica>>,
@@ -61,7 +59,6 @@ impl World {
             budget: scenario.budget,
             defect,
             slow_node: scenario.slow_node,
-            has_disk_faults: scenario.budget.lost_logs + scenario.budget.damaged_logs > 0,
             metadata,
             replicas: vec![replica; scenario.nodes as usize],
             commits: Vec::new(),
