@@ -4,6 +4,9 @@
 //! replica does not advance its own time until the leader confirms that the store has the records from before the move. That node
 //! may restart or leave the cluster. A node whose new replica stays uncopied for long therefore states no time at all.
 //!
+//! The time can still be too late for a minute, if the old node restarts right after the move, or has had the replica for less than
+//! the time between two tails.
+//!
 //! All times are those of the monotonic clock.
 
 use std::collections::BTreeMap;
@@ -18,7 +21,10 @@ use futures_util::future::join_all;
 use super::{Remote, Session, periods, sleep_ms};
 
 /// Time limit for a leader's response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Largest number of partitions in a request for copies. Its response lists all their segments.
+const MAX_PER_REQUEST: usize = 100;
 
 /// A replica on this node whose partition is copied to the store.
 #[derive(Clone, Copy)]
@@ -177,11 +183,14 @@ async fn confirm_with(remote: &Remote, session: &Session, leader: i32, keys: &[P
         remote.node.monotonic_ms(),
         session.handovers.lock().ends(keys),
     );
-    let request = RemoteRequest::Copies {
-        url: session.archive.store.url().to_owned(),
-        ends: ends.clone(),
-    };
-    if let Some(RemoteAnswer::Copies(states)) = ask(request).await {
+    for ends in ends.chunks(MAX_PER_REQUEST) {
+        let request = RemoteRequest::Copies {
+            url: session.archive.store.url().to_owned(),
+            ends: ends.to_vec(),
+        };
+        let Some(RemoteAnswer::Copies(states)) = ask(request).await else {
+            return;
+        };
         let copies = ends.iter().zip(states);
         // `Gone` means that no copy of the records is needed or possible any more.
         let done = copies.filter(|(_, it)| matches!(it, CopyState::Done(_) | CopyState::Gone));

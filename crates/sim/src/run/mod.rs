@@ -218,7 +218,9 @@ impl World {
             self.have_accident()?;
             self.wait_for_cleaning()?;
         }
+        // The audits of this phase need the ledger, which some earlier phases stop updating.
         if self.has(Feature::Copies)
+            && self.observer.is_some()
             && self.machines.len() > 1
             && self.options.seed.is_multiple_of(stalled_move::ONE_IN)
         {
