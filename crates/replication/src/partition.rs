@@ -234,9 +234,11 @@ impl PartitionState {
             return None;
         }
         if next.isr.len() < next.min_isr_size(min_insync) {
-            // Members that an earlier target has added hold committed records that too few other replicas have.
+            // Members that an earlier target has added hold committed records that too few other replicas have. They
+            // still count as added, so that they never become part of the replication factor.
             let needed: Vec<_> = self.isr.difference(&next.isr).copied().collect();
             next.replicas.extend(&needed);
+            next.adding.extend(&needed);
             next.removing.extend(&needed);
             next.isr.extend(needed);
         }
@@ -252,7 +254,8 @@ impl PartitionState {
 
     /// Removes the old replicas if all new ones are in sync. Otherwise the state stays as it is.
     pub fn finish_reassignment(self, min_insync: usize, can_lead: impl Fn(NodeId) -> bool) -> Self {
-        if !self.is_moving() || !self.adding.iter().all(|node| self.isr.contains(node)) {
+        let is_ready = |node| self.isr.contains(node) || self.removing.contains(node);
+        if !self.is_moving() || !self.adding.iter().all(is_ready) {
             return self;
         }
         let mut next = self.clone();
@@ -636,7 +639,10 @@ mod tests {
             (&cancelled.replicas[..], &cancelled.removing[..]),
             (&[1, 2, 3, 4][..], &[4][..])
         );
-        cancelled.isr.insert(2);
+        assert!(cancelled.settled().eq([1, 2, 3]));
+        let again = cancelled.reassign(&[1, 2, 3], 2, |_| true).unwrap();
+        assert_eq!(again, cancelled.next());
+        cancelled.isr = [1, 2].into();
         let finished = cancelled.finish_reassignment(2, |_| true);
         assert_eq!(
             (finished.replicas, finished.isr),

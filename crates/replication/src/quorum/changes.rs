@@ -104,8 +104,7 @@ fn keep_members(before: &PartitionState, planned: &PartitionState) -> PartitionS
         next.replicas.extend(&kept);
         next.removing.extend(&kept);
         let was_adding = |it: &&NodeId| before.adding.contains(it) && !planned.adding.contains(it);
-        next.adding
-            .extend(planned.replicas.iter().filter(was_adding));
+        next.adding.extend(next.replicas.iter().filter(was_adding));
     }
     next
 }
