@@ -9,6 +9,7 @@
 //! The fields of [`Leadership`] state them as formulas. Builds with debug assertions check the formulas after each change.
 //! Release builds do not, because the partition's state and the reports come from other nodes.
 
+mod pacing;
 mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};

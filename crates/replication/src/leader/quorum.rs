@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::pacing::Pacing;
 use super::{IsrChange, Leadership};
 use crate::quorum::{CommitRule, Requests, majority, min_members};
 use crate::{NodeId, Rank};
@@ -18,6 +19,7 @@ pub(super) struct QuorumState {
     min_insync: usize,
     requests: Requests,
     transition: Option<Transition>,
+    pacing: Pacing,
 }
 
 /// A change that the leader is preparing, or has proposed.
@@ -51,13 +53,15 @@ impl Leadership {
     /// Sets the commit rule of this epoch, and the controller's requests. They must come from the same metadata as the last state.
     pub fn configure(&mut self, rule: CommitRule, min_insync: usize, requests: Requests) {
         self.change(|leads| {
-            let transition = leads.quorum.take().and_then(|it| it.transition);
+            let before = leads.quorum.take().map(|it| (it.transition, it.pacing));
+            let (transition, pacing) = before.unwrap_or_default();
             leads.quorum = (rule != CommitRule::All).then(|| {
                 Box::new(QuorumState {
                     rule,
                     min_insync,
                     requests,
                     transition,
+                    pacing,
                 })
             });
             if leads.quorum.is_none() {
@@ -86,6 +90,37 @@ impl Leadership {
         lags.filter(|(_, records)| *records > 0).collect()
     }
 
+    /// Begins to pace the members that lack committed records before `due`, which were appended a while ago. Returns whether there
+    /// are any. [`Self::check_pace`] must then be called regularly.
+    pub fn pace_late_members(&mut self, due: i64) -> bool {
+        let late = self.state.isr.iter().filter_map(|node| {
+            let end = self.paced_end(*node)?;
+            (end < due && due <= self.high_watermark).then_some((*node, end))
+        });
+        let late: Vec<_> = late.collect();
+        if let Some(state) = &mut self.quorum {
+            for (node, end) in &late {
+                state.pacing.add(*node, *end, due, self.high_watermark);
+            }
+        }
+        !late.is_empty()
+    }
+
+    /// Adjusts the limit of commits to the progress of the late members. Returns whether any member is still late.
+    pub fn check_pace(&mut self) -> bool {
+        let Some(mut pacing) = self.quorum.as_ref().map(|it| it.pacing.clone()) else {
+            return false;
+        };
+        pacing.check(self.high_watermark, |node| self.paced_end(node));
+        let is_pacing = !pacing.is_empty();
+        self.change(|leads| {
+            if let Some(state) = &mut leads.quorum {
+                state.pacing = pacing;
+            }
+        });
+        is_pacing
+    }
+
     /// Whether no ISR member can have records below the high watermark that differ from the leader's.
     ///
     /// If a deletion emptied the other logs, an election could not tell that such a member's log is outdated.
@@ -99,6 +134,13 @@ impl Leadership {
 impl Leadership {
     fn transition(&self) -> Option<&Transition> {
         self.quorum.as_ref()?.transition.as_ref()
+    }
+
+    /// The reported end of a follower that is meant to stay in the ISR of a quorum.
+    fn paced_end(&self, node: NodeId) -> Option<i64> {
+        let state = self.quorum.as_ref()?;
+        let stays = self.state.isr.contains(&node) && !state.requests.evicted.contains(&node);
+        stays.then_some(self.followers.get(&node)?.durable_end)
     }
 
     /// Ends the preparation of a change, and the wait for its proposal.
@@ -127,6 +169,7 @@ impl Leadership {
             end = end.min(of_isr(&target.isr));
             end = end.min(target.successor.map_or(end, on_disk));
         }
+        end = end.min(state.pacing.limit(|node| self.paced_end(node)));
         // A member with a later epoch and without these records could still win an election.
         (end > self.epoch_start).then_some(end)
     }

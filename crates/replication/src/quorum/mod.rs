@@ -17,6 +17,8 @@
 //! - **Deletion.** A log without records has no epoch to compare. The leader therefore deletes records only while no member
 //!   [can have diverged](crate::Leadership::may_delete_records).
 //!
+//! The leader [paces](crate::Leadership::pace_late_members) commits for a member that keeps falling behind.
+//!
 //! A majority of two members is both of them. Such an ISR follows the rules for [`CommitRule::All`].
 
 mod changes;

@@ -14,6 +14,7 @@
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `verification`: reports the followers that have caught up after a crash.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
+//! * `pacing`: slows the commits of a quorum down for a member that keeps falling behind.
 //! * `offloaded`: lets a follower begin at the local start of its leader.
 //! * `follower_space`: keeps copies from filling the disk.
 //! * `throttled`: the replicas to which the throttles apply.
@@ -31,6 +32,7 @@ mod follower_space;
 mod isr;
 mod lagging;
 mod offloaded;
+mod pacing;
 mod response;
 mod throttled;
 mod upstream;
@@ -234,12 +236,10 @@ pub fn start(
     let Replication { node, cluster, .. } = &**replication;
     let runtime = &node.runtime;
     runtime.spawn(boxed(isr::propose(replication.clone(), proposals)));
+    let (expiring, to_expire) = mpsc::unbounded_channel();
+    runtime.spawn(boxed(pacing::run(node.clone(), uncommitted, expiring)));
     let (overdue, to_announce) = mpsc::unbounded_channel();
-    runtime.spawn(boxed(isr::expire(
-        replication.clone(),
-        uncommitted,
-        overdue,
-    )));
+    runtime.spawn(boxed(isr::expire(replication.clone(), to_expire, overdue)));
     runtime.spawn(boxed(lagging::run(cluster.clone(), to_announce)));
     let verifying = verification::run(cluster.clone(), replication.partitions.clone());
     runtime.spawn(boxed(

@@ -651,6 +651,19 @@ impl Partition {
         next
     }
 
+    /// See [`Leadership::pace_late_members`]. `due` is the log end from the planning of the pending check for late followers.
+    pub fn pace_late_members(&self, due: i64) -> bool {
+        let planned_in = self.roles.watched_epoch.load(Ordering::SeqCst);
+        self.with_leadership(|leads| leads.epoch() == planned_in && leads.pace_late_members(due))
+            .unwrap_or(false)
+    }
+
+    /// See [`Leadership::check_pace`].
+    pub fn check_pace(&self) -> bool {
+        self.with_leadership(Leadership::check_pace)
+            .unwrap_or(false)
+    }
+
     /// The followers in the ISR that lack records before `overdue`. Empty unless this node leads in `epoch`.
     pub fn lagging_followers(&self, epoch: i32, overdue: i64) -> Vec<NodeId> {
         match &*self.roles.role_state.lock() {
