@@ -20,6 +20,10 @@ const RECORDS: usize = 12;
 /// The highest byte of the leader epoch in a batch. No checksum covers it.
 const EPOCH_POSITION: u64 = 12;
 
+/// With these settings, two crashed replicas must elect a leader without any wait. A quorum would wait for the third one.
+const IMMEDIATE_ELECTION: &[(&str, &str)] =
+    &[("dlog.commit", "all"), ("dlog.election.wait.ms", "600000")];
+
 /// A cluster whose records are only in segments.
 struct Site {
     cluster: Cluster,
@@ -63,11 +67,17 @@ impl Site {
             self.cluster.partitions(TOPIC).unwrap().remove(0),
         );
         state.replicas.sort_by_key(|id| *id != state.leader);
-        state
+        let nodes = state
             .replicas
             .iter()
-            .filter_map(|id| places.get(id).copied())
-            .collect()
+            .filter_map(|id| places.get(id).copied());
+        let nodes: Vec<_> = nodes.collect();
+        wait_for("the slowest replica", || {
+            let metrics = self.cluster.http(nodes[0], "/metrics").ok()?;
+            metrics.contains("\ndlog_isr_lag_records 0\n").then_some(())
+        })
+        .unwrap();
+        nodes
     }
 
     /// Kills nodes so that none sees the end of another.
@@ -170,7 +180,7 @@ fn flip_bit_at(path: &Path, position: u64) {
 
 #[test]
 fn a_damaged_leader_loses_nothing_whichever_node_starts_late() {
-    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    let mut site = Site::start(IMMEDIATE_ELECTION);
     // The next test leaves out the third node.
     for late in 0..2 {
         let mut nodes = site.fill("--replicas 3");
@@ -189,7 +199,7 @@ fn a_damaged_leader_loses_nothing_whichever_node_starts_late() {
 
 #[test]
 fn a_leader_that_lost_records_in_a_crash_gets_them_back_while_a_third_node_stays_down() {
-    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    let mut site = Site::start(IMMEDIATE_ELECTION);
     let nodes = site.fill("--replicas 3");
     site.kill(&nodes);
     flip_bit(&site.log_dir(nodes[0]), &value(5));
@@ -206,8 +216,19 @@ fn a_leader_that_lost_records_in_a_crash_gets_them_back_while_a_third_node_stays
 }
 
 #[test]
+fn a_quorum_elects_the_sound_replica_after_the_wait_for_a_third_node() {
+    let mut site = Site::start(&[("dlog.election.wait.ms", "1000")]);
+    let nodes = site.fill("--replicas 3");
+    site.lose_power();
+    flip_bit(&site.log_dir(nodes[0]), &value(5));
+    site.launch(&nodes[..2]);
+    site.assert_serves(RECORDS);
+    site.until_repaired(nodes[0]);
+}
+
+#[test]
 fn a_power_loss_needs_no_operator_and_raises_no_alarm_although_one_node_never_returns() {
-    let mut site = Site::start(&[("dlog.election.wait.ms", "600000")]);
+    let mut site = Site::start(IMMEDIATE_ELECTION);
     let nodes = site.fill("--replicas 3");
     site.lose_power();
     site.launch(&nodes[1..]);

@@ -17,7 +17,7 @@ const NO_EVICTION: [(&str, &str); 3] = [
     ("dlog.degraded.auto", "false"),
 ];
 
-/// A cluster with a topic that commits by quorum, and has one partition with a replica on each node.
+/// A new cluster with a topic that commits by quorum by default, and has one partition with a replica on each node.
 struct Site {
     cluster: Cluster,
     /// The leader, and then its followers. The last one is not the controller.
@@ -30,7 +30,7 @@ impl Site {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::start_here(&binary().unwrap(), dir.path(), count, settings).unwrap();
         let create = format!(
-            "topic create {TOPIC} --if-not-exists --partitions 1 --replicas {count} --config dlog.commit=quorum --config min.insync.replicas={}",
+            "topic create {TOPIC} --if-not-exists --partitions 1 --replicas {count} --config min.insync.replicas={}",
             count / 2 + 1
         );
         retry("the topic", || cluster.operator().run(&create)).unwrap();

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::restore::{PlannedEnd, Restore};
 use dlog_metadata::{
-    ConfigResource, MetadataError, MetadataImage, MetadataRecord, TopicImage, snapshot,
+    ConfigResource, MetadataError, MetadataImage, MetadataRecord, TopicImage, commit_rules,
+    snapshot,
 };
 use dlog_remote::{PartitionId, TopicFacts};
 use uuid::Uuid;
@@ -179,6 +180,7 @@ pub fn cluster(old: &MetadataImage, source: &Refounding) -> Result<MetadataImage
         records.extend(restoring_topic(topic.id, &facts, leader_epoch, restore));
     }
     records.extend(mirrors(old, source));
+    records.extend(commit_rules::is_quorum_default(old).then(commit_rules::quorum_default));
     let next = source
         .next_producer_id
         .max(old.next_producer_id())

@@ -172,7 +172,7 @@ fn values(nodes: &Nodes, at: usize) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_acknowledged_by_all_is_on_every_disk() {
     let nodes = Nodes::start(3).await;
-    create(&mut nodes.client(0).await, &[]).await;
+    create(&mut nodes.client(0).await, &[("dlog.commit", "all")]).await;
     let replicas = replicas(&nodes).await;
     until_in_sync(&nodes, 3).await;
     let mut client = nodes.client(replicas[0]).await;

@@ -81,6 +81,9 @@ const SECURED: &[(&str, &str)] = &[
 /// Further settings of a run with a mirror and without sick nodes. The slow follower of a cut-over then stays in the ISR.
 const WITHOUT_VERDICTS: &[(&str, &str)] = &[("dlog.degraded.auto", "false")];
 
+/// Further settings of a run without the feature `quorum`.
+const WITHOUT_QUORUM: &[(&str, &str)] = &[("dlog.commit", "all")];
+
 /// The size that disks report in a run with sick nodes.
 const DISK_BYTES: u64 = 1 << 40;
 
@@ -224,7 +227,12 @@ impl Machine {
         let deleting = if deletes { DELETING } else { &[] };
         let has_verdicts = has(Feature::SickNodes) || !has(Feature::Mirror);
         let verdicts: &[_] = if has_verdicts { &[] } else { WITHOUT_VERDICTS };
-        let settings = [SETTINGS, further, deleting, verdicts]
+        let commits: &[_] = if has(Feature::Quorum) {
+            &[]
+        } else {
+            WITHOUT_QUORUM
+        };
+        let settings = [SETTINGS, further, deleting, verdicts, commits]
             .into_iter()
             .flatten();
         let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));

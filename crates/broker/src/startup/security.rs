@@ -4,7 +4,7 @@ use dlog_broker_node::config::{BrokerConfig, MIGRATE, Protocol, protocol};
 use dlog_broker_node::error::{BrokerError, Result};
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::BrokerValues;
-use dlog_metadata::{MetadataImage, MetadataRecord};
+use dlog_metadata::{MetadataImage, MetadataRecord, commit_rules};
 use dlog_security::AccessMode;
 
 /// Checks the protocols of the listeners, and that no port lets strangers pass by the logins.
@@ -97,6 +97,7 @@ fn authenticating(config: &BrokerConfig) -> Result<Option<(&str, Protocol)>> {
 /// When there would be no user who could create others.
 pub(super) fn first_image(config: &BrokerConfig) -> Result<MetadataImage> {
     let mut image = MetadataImage::default();
+    image.apply(&commit_rules::quorum_default())?;
     if let Some((listener, protocol)) = authenticating(config)? {
         let values = BrokerValues::given(&config.settings).security;
         if values.super_users.is_empty() {

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use dlog_client::{Client, ConfigResource, Setting};
 use dlog_metadata::MetadataImage;
+use dlog_metadata::commit_rules;
 use dlog_metadata::configs::{Served, broker as table};
 use dlog_security::acl::{Operation, Resource};
 use serde::{Deserialize, Serialize};
@@ -122,7 +123,7 @@ fn row(setting: Setting, image: &MetadataImage, node: i32) -> NodeSetting {
             _ if setting.is_set => Origin::Start,
             _ => Origin::Default,
         },
-        default: known.and_then(|it| it.default),
+        default: known.and_then(|it| commit_rules::default_in(image, it)),
         node_value: of_node.filter(|_| !is_secret).cloned(),
         cluster_value: of_cluster.filter(|_| !is_secret).cloned(),
         is_dynamic: !is_secret && known.is_some_and(|it| it.update.is_dynamic()),

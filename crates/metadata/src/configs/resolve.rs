@@ -82,6 +82,14 @@ fn default_value(def: &'static ConfigDef) -> Synonym {
     }
 }
 
+/// The default in the cluster with these metadata.
+fn default_in(image: &MetadataImage, def: &'static ConfigDef) -> Synonym {
+    Synonym {
+        value: crate::commit_rules::default_in(image, def).map(str::to_owned),
+        ..default_value(def)
+    }
+}
+
 /// Settings given at the start of the server: name of the broker setting to value.
 pub type StaticConfigs = BTreeMap<String, String>;
 
@@ -117,7 +125,7 @@ pub fn resolve_set(
     if let Some(name) = def.synonym {
         push_broker_values(&mut synonyms, (name, def), image, node_id, statics);
     }
-    synonyms.push(default_value(def));
+    synonyms.push(default_in(image, def));
     Resolved { def, synonyms }
 }
 
@@ -141,7 +149,7 @@ pub fn resolve_broker(
             ConfigSource::DynamicDefaultBroker,
         ),
     }
-    synonyms.push(default_value(def));
+    synonyms.push(default_in(image, def));
     Resolved { def, synonyms }
 }
 

@@ -98,14 +98,15 @@ pub fn is_deletion_protected(own: &Configs) -> bool {
 }
 
 /// Like [`TAKES_DEAD_LETTERS`], this setting is not part of [`TopicValues`].
-const COMMIT: ConfigDef = setting(
+pub(crate) const COMMIT: ConfigDef = setting(
     Section::Topics,
     ("dlog.commit", ConfigKind::String),
-    Some("all"),
+    Some("quorum"),
     OneOf(&["all", "quorum"]),
     Some("dlog.commit"),
     "Replicas that must sync a record before it is committed: `all` in-sync replicas, or a `quorum`, which is a majority of them \
-     and at least min.insync.replicas. Topics that acknowledge records before syncing them always use `all`.",
+     and at least min.insync.replicas. Topics that acknowledge records before syncing them always use `all`. Clusters \
+     that were created before 0.4.0 default to `all`.",
 );
 
 /// Whether the effective value of `dlog.commit` is `quorum`. `own` has the settings that were set on the topic.

@@ -53,11 +53,7 @@ impl World {
             machine.is_in_use = true;
             machine.start()?;
         }
-        self.create_users()?;
-        if self.has(Feature::Quorum) {
-            self.set_commit_default("quorum")?;
-        }
-        Ok(())
+        self.create_users()
     }
 
     pub(super) fn create_users(&mut self) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dlog_metadata::commit_rules::is_electing;
 use dlog_metadata::{BrokerLife, ConfigResource, MetadataImage, MetadataRecord, PartitionImage};
 
 use super::{Event, Kind};
@@ -155,9 +156,11 @@ impl<'a> Found<'a> {
             } => {
                 let topic = before.topic_by_id(*topic_id)?;
                 for change in partitions {
-                    for (kind, node) in
-                        changes(topic.partition(change.index)?, &change.state, after)
-                    {
+                    let (key, old) = ((*topic_id, change.index), topic.partition(change.index)?);
+                    let is_election =
+                        is_electing(before, key, old) || is_electing(after, key, &change.state);
+                    let leader = leader_change(old, &change.state, after, is_election);
+                    for (kind, node) in leader.into_iter().chain(changes(old, &change.state)) {
                         self.count((kind, node, None), &topic.name, 1);
                     }
                 }
@@ -196,19 +199,36 @@ impl<'a> Found<'a> {
     }
 }
 
-/// The kinds and nodes of the events of one partition.
-fn changes(
+/// The kind and node of the event about the leader of one partition. A quorum replaces a failed leader in two steps, between which
+/// there is none. They have one event, and `is_election` is set in both.
+fn leader_change(
     old: &PartitionImage,
     new: &PartitionImage,
     after: &MetadataImage,
-) -> Vec<(Kind, Option<i32>)> {
-    let mut found = Vec::new();
+    is_election: bool,
+) -> Option<(Kind, Option<i32>)> {
+    let is_down = |node: &i32| !after.is_active(*node);
+    // The failed leader stays in the ISR until after the election.
+    let mut members = old
+        .replicas
+        .iter()
+        .copied()
+        .filter(|it| old.isr.contains(it));
+    let failed = match old.leader {
+        None if is_election => members.find(is_down),
+        leader => leader.filter(is_down),
+    };
     match (old.leader, new.leader) {
-        (from, to) if from == to => {}
-        (from, None) => found.push((Kind::LeadersLost, from)),
-        (Some(from), _) if !after.is_active(from) => found.push((Kind::LeadersLeft, Some(from))),
-        (_, to) => found.push((Kind::LeadersCame, to)),
+        (from, to) if from == to => None,
+        (from, None) => (!is_election).then_some((Kind::LeadersLost, from)),
+        _ if failed.is_some() => Some((Kind::LeadersLeft, failed)),
+        (_, to) => Some((Kind::LeadersCame, to)),
     }
+}
+
+/// The kinds and nodes of the other events of one partition.
+fn changes(old: &PartitionImage, new: &PartitionImage) -> Vec<(Kind, Option<i32>)> {
+    let mut found = Vec::new();
     // Replicas that a move adds or removes belong to the events of that move.
     let left = old
         .isr

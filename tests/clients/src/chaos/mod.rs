@@ -39,9 +39,9 @@ pub struct ChaosOptions {
     /// With TLS on all connections, and clients that log in.
     #[arg(long)]
     pub secure: bool,
-    /// All topics commit by quorum, including the internal ones.
+    /// Sets dlog.commit=all, as in an upgraded cluster.
     #[arg(long)]
-    pub quorum: bool,
+    pub commit_all: bool,
     /// The server's program instead of the one that cargo builds.
     #[arg(long, env = "DLOG_BIN")]
     pub dlog: Option<PathBuf>,
@@ -58,9 +58,9 @@ impl ChaosOptions {
             seed: None,
             nodes: 3,
             plain: false,
-            // Both kinds of connections take their turns.
+            // Both kinds of connections and both commit rules take their turns.
             secure: rand::random(),
-            quorum: false,
+            commit_all: rand::random_ratio(1, 3),
             dlog: Some(program),
             all,
         }
@@ -109,7 +109,11 @@ fn one_run(root: &std::path::Path, programs: &Programs, options: &ChaosOptions) 
                 options.nodes,
                 if options.plain { " --plain" } else { "" },
                 if options.secure { " --secure" } else { "" },
-                if options.quorum { " --quorum" } else { "" }
+                if options.commit_all {
+                    " --commit-all"
+                } else {
+                    ""
+                }
             )
         }
     }

@@ -104,8 +104,8 @@ pub fn run(
     let start = |folder: &Path| {
         let nodes = options.nodes.into();
         let cluster = Cluster::start_apart(&programs.dlog, folder, nodes, setup)?;
-        if options.quorum {
-            let set = || cluster.operator().run("config set dlog.commit=quorum");
+        if options.commit_all {
+            let set = || cluster.operator().run("config set dlog.commit=all");
             crate::retry("the commit rule", set)?;
         }
         Ok(cluster)

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dlog_metadata::commit_rules::is_electing;
 use dlog_metadata::verdicts::Sign;
 use dlog_metadata::{BrokerImage, BrokerLife, MetadataImage};
 use dlog_view::condition::{Condition, partitions};
@@ -150,11 +151,15 @@ struct Replicas {
 impl Replicas {
     fn of(image: &MetadataImage, node: i32) -> Self {
         let mut counts = Self::default();
-        let all = image.topics().flat_map(|topic| topic.partitions.iter());
-        for partition in all.filter(|it| it.replicas.contains(&node)) {
+        let all = image.topics().flat_map(|topic| {
+            let keys = (0..).map(|index| (topic.id, index));
+            keys.zip(topic.partitions.iter())
+        });
+        for (key, partition) in all.filter(|(_, it)| it.replicas.contains(&node)) {
             counts.all += 1;
             counts.leads += usize::from(partition.leader == Some(node));
-            counts.without_leader += usize::from(partition.leader.is_none());
+            let is_offline = partition.leader.is_none() && !is_electing(image, key, partition);
+            counts.without_leader += usize::from(is_offline);
         }
         counts
     }
