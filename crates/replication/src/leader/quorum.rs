@@ -79,6 +79,13 @@ impl Leadership {
         self.transition()?.target.successor
     }
 
+    /// Whether a planned change may wait for the leader's own flush. No report of a follower needs to come after that flush.
+    pub fn awaits_own_flush(&self) -> bool {
+        self.transition().is_some()
+            && self.proposed.is_none()
+            && self.durable_end < self.committed_bound()
+    }
+
     /// The ISR members whose disks lack committed records, each with the number of these records. The leader can be one of them.
     pub fn trailing_members(&self) -> Vec<(NodeId, i64)> {
         if self.quorum.is_none() {
@@ -383,6 +390,25 @@ mod tests {
         leads.reported(3, 0, 20);
         assert_eq!(leads.propose(i64::MIN, 2, |_, _| false), None);
         assert_eq!(proposal(&mut leads), Some(vec![1, 3]));
+    }
+
+    #[test]
+    fn a_change_that_waits_for_the_flush_of_the_leader_says_so() {
+        let mut leads = Leadership::new(1, 0, PartitionState::new(vec![1, 2, 3]), 10, 6);
+        let requests = Requests {
+            evicted: [3].into(),
+            ..Requests::default()
+        };
+        leads.configure(CommitRule::Quorum, 2, requests);
+        leads.flushed(9);
+        leads.reported(2, 0, 10);
+        assert_eq!(
+            (proposal(&mut leads), leads.awaits_own_flush()),
+            (None, true)
+        );
+        leads.flushed(10);
+        assert!(!leads.awaits_own_flush());
+        assert_eq!(proposal(&mut leads), Some(vec![1, 2]));
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
 //! * `verification`: reports the followers that have caught up after a crash.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
+//! * `own_flush`: checks a partition again after the flush for which a change waits.
 //! * `pacing`: slows the commits of a quorum down for a member that keeps falling behind.
 //! * `offloaded`: lets a follower begin at the local start of its leader.
 //! * `follower_space`: keeps copies from filling the disk.
@@ -32,6 +33,7 @@ mod follower_space;
 mod isr;
 mod lagging;
 mod offloaded;
+mod own_flush;
 mod pacing;
 mod response;
 mod throttled;
@@ -78,6 +80,7 @@ pub struct Replication {
     sessions: Mutex<BTreeMap<NodeId, UnboundedSender<FetchNotice>>>,
     /// Partitions to check again as soon as the state or rank of a broker changes.
     awaiting_brokers: Mutex<BTreeSet<PartitionKey>>,
+    awaiting_flush: own_flush::AwaitingFlush,
     /// Throttles for replicas that are not in sync: bytes that this node sent to them, and bytes that it copied as one.
     sent: Mutex<Throttle>,
     copied: Mutex<Throttle>,
@@ -106,6 +109,7 @@ impl Replication {
             proposals,
             sessions: Mutex::default(),
             awaiting_brokers: Mutex::default(),
+            awaiting_flush: own_flush::AwaitingFlush::default(),
             sent: Mutex::default(),
             copied: Mutex::default(),
             rebalanced: Mutex::default(),
@@ -181,6 +185,9 @@ impl Replication {
     }
 
     fn propose(&self, partition: &Partition, next: NextStep) {
+        if next.awaits_flush {
+            self.awaiting_flush.add(partition.key());
+        }
         if let Some(change) = next.proposal {
             // The receiver ends with the server.
             let _ = self.proposals.send(IsrProposal {
@@ -244,6 +251,10 @@ pub fn start(
     let verifying = verification::run(cluster.clone(), replication.partitions.clone());
     runtime.spawn(boxed(
         node.stopping.clone().run_until_cancelled_owned(verifying),
+    ));
+    let checking = own_flush::run(replication.clone());
+    runtime.spawn(boxed(
+        node.stopping.clone().run_until_cancelled_owned(checking),
     ));
     runtime.spawn(boxed(isr::give_up(replication.clone(), broken)));
 }

@@ -116,6 +116,8 @@ pub struct NextStep {
     pub successor: Option<NodeId>,
     /// A follower can join the ISR after a change of a broker's state or rank: look again then.
     pub awaits_broker: bool,
+    /// A change may be due after this node's next flush: look again then.
+    pub awaits_flush: bool,
 }
 
 /// The role of a partition among its replicas.
@@ -513,6 +515,7 @@ impl Partition {
                 successor: proposal.as_ref().and_then(|_| leads.proposed_successor()),
                 proposal,
                 awaits_broker: awaits_broker.get(),
+                awaits_flush: leads.awaits_own_flush(),
             }
         });
         next.unwrap_or_default()
