@@ -5,10 +5,11 @@
 //! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
 //! (`roll`), as in docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
 //! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
-//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). The way back begins with a
-//! degraded node in a mixed cluster (`verdict`). Before all that, the last release opens the folder of a single current node that was
+//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). Before the downgrade, the
+//! cluster commits by quorum for a while (`commit_rule`). The downgrade begins with a degraded node in a mixed cluster (`verdict`). Before all that, the last release opens the folder of a single current node that was
 //! killed with records in its write buffer.
 
+mod commit_rule;
 pub mod features;
 mod own;
 pub(crate) mod release;
@@ -33,9 +34,6 @@ use roll::Versions;
 /// The commit of the last release.
 pub const LAST_RELEASE: &str = "a9d0fbaf";
 
-/// Number of nodes.
-const NODES: usize = 3;
-
 /// Options of `cargo xtask upgrade`.
 #[derive(Clone, Debug, Args)]
 pub struct UpgradeOptions {
@@ -48,6 +46,9 @@ pub struct UpgradeOptions {
     /// How often all nodes go to the current version and back.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub rounds: u16,
+    /// Number of nodes.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
+    pub nodes: u8,
     /// Seed of the clients' random choices; random by default.
     #[arg(long)]
     pub seed: Option<u64>,
@@ -106,7 +107,8 @@ fn one_run(
     options: &UpgradeOptions,
 ) -> Result<()> {
     let seed = options.seed.unwrap_or_else(rand::random);
-    println!("seed {seed}, {} nodes of release {}", NODES, options.from);
+    let nodes = usize::from(options.nodes);
+    println!("seed {seed}, {nodes} nodes of release {}", options.from);
     let folder = root.join("target/compat/upgrade");
     let load = Load {
         seed,
@@ -115,8 +117,8 @@ fn one_run(
     };
     let is_secured = secured::is_known_to(&versions.old)?;
     let start = |folder: &Path| match is_secured {
-        true => secured::start(&versions.old, folder, NODES),
-        false => Cluster::start_here(&versions.old, folder, NODES, &[]),
+        true => secured::start(&versions.old, folder, nodes),
+        false => Cluster::start_here(&versions.old, folder, nodes, &[]),
     };
     let summary = run_on(programs, &load, start, |run| {
         let mut own = own::Ledger::new(run.cluster())?;
@@ -140,6 +142,7 @@ fn one_run(
                     |cluster: &Cluster| own.go_on(cluster).and_then(|()| check(cluster));
                 roll::all(run, versions, program, after_each).context(way)?;
                 if *program == versions.new {
+                    commit_rule::switch_and_return(run, versions).context("with quorum commit")?;
                     verdict::store_and_go_back(run, &versions.old).context("with a verdict")?;
                 }
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::roll;
+use super::{commit_rule, roll};
 use crate::chaos::run::Run;
 use crate::eos::clients::now;
 use crate::faults::{self, Fault, Medium};
@@ -34,6 +34,7 @@ pub fn store_and_go_back(run: &mut Run<'_>, old: &Path) -> Result<()> {
         .at(&run.cluster().address(controller).to_string());
     current.create_topic(TOPIC, size)?;
     roll::one(run, released, old)?;
+    commit_rule::check_refused(&current).context("quorum commit in a mixed cluster")?;
 
     let fault = run.cluster().inject(sick, FAULT)?;
     retry("the verdict", || {
