@@ -1,4 +1,4 @@
-//! The checkers of the Python files and of GitHub's workflows. They are installed into the target folder.
+//! The checkers of the Python, Go and C files and of GitHub's workflows. They are installed into the target folder.
 
 use std::path::Path;
 use std::process::Command;
@@ -45,6 +45,17 @@ pub fn workflows(root: &Path) -> Result<()> {
             .env("GOBIN", &folder),
     )?;
     run(Command::new(folder.join("actionlint")).current_dir(root))
+}
+
+/// Runs gofmt and go vet on the NATS client, and the compiler's checks on `syncs.c`. Older Go and C files are exempt.
+pub fn go_and_c(root: &Path) -> Result<()> {
+    let module = root.join("tests/compat/nats");
+    let unformatted = must(Command::new("gofmt").args(["-l", "."]).current_dir(&module))?;
+    ensure!(unformatted.is_empty(), "run gofmt on {unformatted}");
+    run(Command::new("go").arg("vet").current_dir(&module))?;
+    let mut compiler = Command::new("cc");
+    compiler.args(["-fsyntax-only", "-Wall", "-Wextra", "-Werror"]);
+    run(compiler.arg(root.join("tests/clients/src/faults/syncs.c")))
 }
 
 /// Runs a checker, with its findings on the terminal.

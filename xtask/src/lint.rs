@@ -41,6 +41,7 @@ pub fn run(steps: &mut Steps) {
     steps.step("examples in documentation", doctests::check);
     steps.step("features of xtask", features::check);
     steps.step("python", checkers::python);
+    steps.step("go and c", checkers::go_and_c);
     steps.step("workflows", checkers::workflows);
     steps.record("chart", kubernetes::check_chart);
     deny::run(steps);

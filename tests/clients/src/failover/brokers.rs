@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, Setup};
 use crate::eos::programs::Programs;
 use crate::faults::{Fault, Injected, Medium};
 use crate::kafka::KafkaHosts;
+use crate::network::Network;
 use crate::wire::Connection;
 
 /// The server that is measured.
@@ -71,6 +72,20 @@ impl Brokers {
         match self {
             Self::Dlog(cluster) => cluster.inject(place, fault),
             Self::Kafka(hosts) => hosts.inject(place, fault),
+        }
+    }
+
+    pub(super) fn network(&self) -> &Network {
+        match self {
+            Self::Dlog(cluster) => cluster.network(),
+            Self::Kafka(hosts) => hosts.network(),
+        }
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        match self {
+            Self::Dlog(cluster) => cluster.pids(),
+            Self::Kafka(hosts) => hosts.pids(),
         }
     }
 

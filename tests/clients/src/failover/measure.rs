@@ -5,18 +5,23 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
 use dlog_history::merge::{Timed, read_timed};
 use dlog_history::{Op, Phase};
 
-/// Reads the new events of a producer's history.
+use crate::eos::clients::now;
+
+/// Reads the new events of a client's history.
 pub struct Tail {
     lines: BufReader<File>,
     /// A line that has no end yet.
     begun: Vec<u8>,
     sends: Sends,
+    /// The time at which each value was first received.
+    deliveries: BTreeMap<i64, u64>,
 }
 
 /// Sends by their values: partition, when they began, when they were acknowledged.
@@ -37,6 +42,7 @@ impl Tail {
             lines,
             begun: Vec::new(),
             sends: Sends::default(),
+            deliveries: BTreeMap::new(),
         })
     }
 
@@ -44,6 +50,11 @@ impl Tail {
     pub fn read(&mut self) -> Result<()> {
         while self.lines.read_until(b'\n', &mut self.begun)? > 0 && self.begun.ends_with(b"\n") {
             for event in read_timed(self.begun.as_slice())? {
+                if let Op::Poll { records, .. } = &event.event.op {
+                    for (_, value) in records.values().flatten() {
+                        self.deliveries.entry(*value).or_insert(event.at);
+                    }
+                }
                 self.sends.add(event);
             }
             self.begun.clear();
@@ -74,18 +85,50 @@ impl Tail {
     /// The 99th percentile of the latency of the records that were sent in `span`. It is `None` if there are none, or if more
     /// than 1 % of them have no acknowledgement.
     pub fn p99(&self, span: &Range<u64>) -> Option<Duration> {
-        let sends = self
-            .sends
-            .0
-            .values()
-            .filter(|(_, began, _)| span.contains(began));
+        self.latencies(span).percentile(99)
+    }
+
+    /// The times until the records that were sent in `span` were acknowledged.
+    pub fn latencies(&self, span: &Range<u64>) -> Latencies {
+        self.latencies_until(span, |_, acknowledged| acknowledged)
+    }
+
+    /// The times until a consumer received the records that were sent in `span`.
+    pub fn latencies_to(&self, consumer: &Self, span: &Range<u64>) -> Latencies {
+        self.latencies_until(span, |value, _| consumer.deliveries.get(&value).copied())
+    }
+
+    fn latencies_until(
+        &self,
+        span: &Range<u64>,
+        end: impl Fn(i64, Option<u64>) -> Option<u64>,
+    ) -> Latencies {
+        let sends = self.sends.0.iter();
         let mut times: Vec<_> = sends
-            .map(|(_, began, at)| at.map(|at| at.saturating_sub(*began)))
+            .filter(|(_, (_, began, _))| span.contains(began))
+            .map(|(value, (_, began, at))| end(*value, *at).map(|at| at.saturating_sub(*began)))
             .collect();
         times.sort_unstable_by_key(|time| time.unwrap_or(u64::MAX));
-        let rank = (times.len() * 99).div_ceil(100).checked_sub(1)?;
-        times[rank].map(Duration::from_nanos)
+        Latencies(times)
     }
+}
+
+/// Times in ns, in ascending order. `None` stands for a record that has not arrived.
+pub struct Latencies(Vec<Option<u64>>);
+
+impl Latencies {
+    /// `None` if there are no records, or too many have not arrived.
+    pub fn percentile(&self, percent: usize) -> Option<Duration> {
+        let rank = (self.0.len() * percent).div_ceil(100).checked_sub(1)?;
+        self.0[rank].map(Duration::from_nanos)
+    }
+}
+
+/// Sleeps, and returns that span on the clock of the histories.
+pub fn let_pass(time: Duration) -> Range<u64> {
+    let start = now();
+    thread::sleep(time);
+    start..now()
 }
 
 impl Sends {

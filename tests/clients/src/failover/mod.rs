@@ -5,14 +5,18 @@
 //! (`measure`). Clients notice a dead process at once, but wait for a silent machine until a timeout. For those rounds the
 //! timeouts are one second. The times of the `console` must agree with those of the clients.
 //!
-//! `sick` measures nodes that keep running with a fault, in this server and in Apache Kafka (`brokers`).
+//! `sick` measures nodes that keep running with a fault, in this server and in Apache Kafka (`brokers`). `commits` measures
+//! replicas that are only briefly slow, also in NATS (`nats`). Both use `producers`.
 //!
 //! librdkafka moves a partition only when the old broker's thread wakes up, which can add 0.8 s.
 
 mod brokers;
+mod commits;
 mod console;
 mod idle;
 mod measure;
+mod nats;
+mod producers;
 mod sick;
 
 use std::collections::BTreeMap;
@@ -24,7 +28,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Setup};
 use crate::eos::clients::{CHECK_INTERVAL, Clients, Role, Setting, now};
 use crate::eos::programs::{Library, Programs};
 use crate::network::{Loss, on_own_thread};
@@ -44,6 +48,11 @@ pub struct FailoverOptions {
     /// Also create this many idle partitions, and print their cost.
     #[arg(long, default_value_t = 0)]
     idle_partitions: usize,
+    /// The value of dlog.commit while nodes are killed or stop responding.
+    #[arg(long, default_value = "quorum", value_parser = ["quorum", "all"])]
+    commit_rule: String,
+    #[command(flatten)]
+    commits: commits::CommitOptions,
     #[command(flatten)]
     sick: sick::SickOptions,
     /// The server's program instead of the one that cargo builds.
@@ -99,6 +108,10 @@ pub fn run(steps: &mut Steps, options: &FailoverOptions) {
         };
         println!("{}", programs.versions);
         let folder = root.join("target/compat/failover");
+        if options.commits.commits {
+            commits::run(&programs, &options.commits, root, &folder)?;
+            return Ok(Outcome::Passed);
+        }
         let selects_dead = options.blow.is_some() || options.idle_partitions > 0;
         let selects_sick = options.sick.selects();
         if selects_dead || !selects_sick {
@@ -136,7 +149,11 @@ fn rounds(
         std::fs::remove_dir_all(folder)?;
     }
     std::fs::create_dir_all(folder)?;
-    let mut cluster = Cluster::start(&programs.dlog, folder, NODES)?;
+    let setup = Setup {
+        settings: &[("dlog.commit", &options.commit_rule)],
+        ..Setup::default()
+    };
+    let mut cluster = Cluster::start_apart(&programs.dlog, folder, NODES, setup)?;
     if blow == Failure::Silent && !cluster.network().can_lose() {
         return Ok(());
     }

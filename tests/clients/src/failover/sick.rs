@@ -5,25 +5,22 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
+use super::NODES;
 use super::brokers::{Brokers, System};
-use super::measure::Tail;
-use super::{LIBRARIES, NODES, PREFIX, RECOVERY_TIMEOUT, TOPIC};
-use crate::chaos::run::{must_notice, read_to_end};
-use crate::eos::clients::{CHECK_INTERVAL, Clients, Role, Setting, now};
+use super::measure::{Tail, let_pass};
+use super::producers::Producers;
 use crate::eos::programs::Programs;
 use crate::faults::{self, Fault, Medium};
 use crate::network::on_own_thread;
 use crate::retry;
 
 const PARTITIONS: usize = 6;
-/// Interval between two records to the same partition, which is the resolution of a pause.
-const SEND_INTERVAL: &str = "every.ms=20";
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Time before the fault in which the healthy latency is measured.
 const HEALTHY: Duration = Duration::from_secs(6);
@@ -198,7 +195,7 @@ impl Trial {
         let layout = Layout::new(self.role, controller);
         retry("the topic", || brokers.create_topic(&layout.leaders))?;
         retry("its leaders", || brokers.check_topic(&layout.leaders))?;
-        let mut producers = Producers::start(programs, brokers.bootstrap(), folder)?;
+        let mut producers = Producers::start(programs, brokers.bootstrap(), PARTITIONS, folder)?;
         thread::sleep(WARM_UP);
         let healthy = let_pass(HEALTHY);
         // Otherwise the fault would delay the last records of that span.
@@ -223,13 +220,6 @@ impl Trial {
     }
 }
 
-/// Sleeps, and returns that span on the clock of the histories.
-fn let_pass(time: Duration) -> Range<u64> {
-    let start = now();
-    thread::sleep(time);
-    start..now()
-}
-
 /// The three figures of one producer.
 fn cells(tail: &Tail, healthy: &Range<u64>, sick: &Range<u64>) -> String {
     let p99 = |span: &Range<u64>| match tail.p99(span) {
@@ -239,63 +229,6 @@ fn cells(tail: &Tail, healthy: &Range<u64>, sick: &Range<u64>) -> String {
     let pause = tail.longest_pause(sick).as_secs_f64();
     let settled = sick.start + REACTION_NS..sick.end;
     format!("{pause:.2} | {} | {}", p99(&settled), p99(healthy))
-}
-
-/// A producer of each library, and its history.
-struct Producers<'a> {
-    clients: Clients<'a>,
-    tails: Vec<Tail>,
-}
-
-impl<'a> Producers<'a> {
-    fn start(programs: &'a Programs, bootstrap: String, folder: &Path) -> Result<Self> {
-        let mut clients = Clients::new(Setting {
-            programs,
-            bootstrap,
-            secured: None,
-            prefix: PREFIX.to_owned(),
-            protocol: "default",
-            given: vec![SEND_INTERVAL.to_owned()],
-            folder: folder.to_owned(),
-            seed: 0,
-        });
-        for library in LIBRARIES {
-            clients.add(Role::Send(library), library.name())?;
-        }
-        let tail = |place| retry("a history", || Tail::at_the_end(&clients.history(place)));
-        let tails = (0..LIBRARIES.len()).map(tail).collect::<Result<_>>()?;
-        let mut producers = Self { clients, tails };
-        producers.until_all_partitions_acknowledge()?;
-        Ok(producers)
-    }
-
-    /// Waits until each partition has acknowledged a new record of each producer.
-    fn until_all_partitions_acknowledge(&mut self) -> Result<()> {
-        let (since, begun) = (now(), Instant::now());
-        let logs: Vec<_> = (0..PARTITIONS).map(|it| format!("{TOPIC}-{it}")).collect();
-        for tail in &mut self.tails {
-            while tail.wait(since, &logs).is_none() {
-                ensure!(
-                    begun.elapsed() < RECOVERY_TIMEOUT,
-                    "a partition took no record for {RECOVERY_TIMEOUT:?}"
-                );
-                thread::sleep(CHECK_INTERVAL * 10);
-                self.clients.attend()?;
-                tail.read()?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the topic, and fails if an acknowledged record is lost, duplicated or out of order.
-    fn stop_and_check(&mut self) -> Result<()> {
-        self.clients.stop()?;
-        read_to_end(&mut self.clients, "", &["in"])?;
-        let events = dlog_history::merge::merge(self.clients.histories()?);
-        let report = dlog_history::check(&events)?;
-        ensure!(report.findings.is_empty(), "{report}");
-        must_notice(&events, 0)
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod calls;
 mod disk;
 mod holder;
 mod links;
+mod syncs;
 
 use std::any::Any;
 use std::fmt;
@@ -22,6 +23,7 @@ use crate::process::{Guarded, install_package, is_installed};
 pub(crate) use disk::Disk;
 pub use disk::Medium;
 pub(crate) use holder::Holder;
+pub(crate) use syncs::SyncDelays;
 
 /// The delay of a call that hangs. It is longer than any test.
 const FOREVER: Duration = Duration::from_secs(24 * 3_600);

@@ -67,6 +67,15 @@ impl KafkaHosts {
         (self.network.address(place), CLIENT_PORT).into()
     }
 
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// The ids of the brokers' processes.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.brokers.iter().map(KafkaBroker::pid).collect()
+    }
+
     /// The place of the active controller. Metadata responses name a random broker instead.
     pub(crate) fn controller(&self) -> Result<Option<usize>> {
         let topic = TopicData::default()

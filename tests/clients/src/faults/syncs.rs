@@ -1,0 +1,57 @@
+//! Delays single syncs of servers, without slowing their other system calls (`syncs.c`).
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::eos::clients::now;
+use crate::process::must;
+
+/// Controls the syncs of the processes that execute [`Self::program`].
+pub(crate) struct SyncDelays {
+    folder: PathBuf,
+    /// A script that executes the server.
+    pub(crate) program: PathBuf,
+}
+
+impl SyncDelays {
+    /// No sync is delayed at first. All files that are needed go into the folder.
+    pub(crate) fn new(server: &Path, folder: &Path) -> Result<Self> {
+        let (source, launcher) = (folder.join("syncs.c"), folder.join("syncs"));
+        fs::write(&source, include_str!("syncs.c"))?;
+        let mut compiler = Command::new("cc");
+        compiler.args(["-O2", "-pthread", "-Wall", "-Werror", "-o"]);
+        must(compiler.arg(&launcher).arg(&source))?;
+        let program = folder.join("server");
+        let script = format!(
+            "#!/bin/sh\nexec '{}' '{}' '{}' \"$@\"\n",
+            launcher.display(),
+            folder.join("orders").display(),
+            server.display()
+        );
+        fs::write(&program, script)?;
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+        let folder = folder.to_owned();
+        Ok(Self { folder, program })
+    }
+
+    /// Delays a random share of the syncs of a process from now on.
+    pub(crate) fn delay_some(&self, pid: u32, percent: u8, delay: Duration) -> Result<()> {
+        self.order(pid, &format!("{percent} {} 0", delay.as_nanos()))
+    }
+
+    /// Holds all syncs of a process until this time has passed.
+    pub(crate) fn stall(&self, pid: u32, time: Duration) -> Result<()> {
+        self.order(pid, &format!("0 0 {}", u128::from(now()) + time.as_nanos()))
+    }
+
+    fn order(&self, pid: u32, order: &str) -> Result<()> {
+        let next = self.folder.join("next-order");
+        fs::write(&next, order)?;
+        Ok(fs::rename(next, self.folder.join(format!("orders.{pid}")))?)
+    }
+}
