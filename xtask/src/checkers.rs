@@ -1,4 +1,4 @@
-//! The checkers of the Python, Go and C files and of GitHub's workflows. They are installed into the target folder.
+//! The checkers of the Python, Go and C files and of GitHub's workflows. They are installed into the target directory.
 
 use std::path::Path;
 use std::process::Command;

@@ -106,7 +106,7 @@ pub(super) fn run(
     programs: &Programs,
     options: &CommitOptions,
     root: &Path,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<()> {
     faults::prepare_all()?;
     let subjects = selected(&options.subject);
@@ -119,20 +119,20 @@ pub(super) fn run(
                 situation,
                 subject,
                 length: Duration::from_secs(options.situation_seconds),
-                folder: folder.join(format!("{situation:?}-{subject:?}").to_lowercase()),
+                directory: directory.join(format!("{situation:?}-{subject:?}").to_lowercase()),
             };
-            if trial.folder.exists() {
-                fs::remove_dir_all(&trial.folder)?;
+            if trial.directory.exists() {
+                fs::remove_dir_all(&trial.directory)?;
             }
-            fs::create_dir_all(&trial.folder)?;
+            fs::create_dir_all(&trial.directory)?;
             on_own_thread(
                 || match nats.as_ref().filter(|_| subject == Subject::Nats) {
                     Some(built) => trial.run_nats(built),
                     None => trial.run_kafka_clients(programs),
                 },
             )
-            .with_context(|| format!("see {}", trial.folder.display()))?;
-            fs::remove_dir_all(&trial.folder)?;
+            .with_context(|| format!("see {}", trial.directory.display()))?;
+            fs::remove_dir_all(&trial.directory)?;
         }
     }
     Ok(())
@@ -152,28 +152,30 @@ struct Trial {
     situation: Situation,
     subject: Subject,
     length: Duration,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Trial {
     fn run_kafka_clients(&self, programs: &Programs) -> Result<()> {
-        let syncs = SyncDelays::new(&programs.dlog, &self.folder)?;
+        let syncs = SyncDelays::new(&programs.dlog, &self.directory)?;
         let mut brokers = if self.subject == Subject::Kafka {
-            Brokers::start(System::Kafka, programs, &self.folder, None)?
+            Brokers::start(System::Kafka, programs, &self.directory, None)?
         } else {
             let rule = format!("{:?}", self.subject).to_lowercase();
             let setup = Setup {
                 settings: &[("dlog.commit", &rule)],
                 ..Setup::default()
             };
-            Brokers::Dlog(Cluster::start_apart(&syncs.program, &self.folder, NODES, setup)?.into())
+            Brokers::Dlog(
+                Cluster::start_apart(&syncs.program, &self.directory, NODES, setup)?.into(),
+            )
         };
         let controller = retry("a controller", || brokers.controller())?;
         let (leader, follower) = ((controller + 1) % NODES, (controller + 2) % NODES);
         let leaders = [leader];
         retry("the topic", || brokers.create_topic(&leaders))?;
         retry("its leaders", || brokers.check_topic(&leaders))?;
-        let mut producers = Producers::start(programs, brokers.bootstrap(), 1, &self.folder)?;
+        let mut producers = Producers::start(programs, brokers.bootstrap(), 1, &self.directory)?;
         let mut consumer = producers.add_consumer()?;
         let healthy = self.stay_healthy();
         brokers.check_topic(&leaders)?;
@@ -200,9 +202,12 @@ impl Trial {
     }
 
     fn run_nats(&self, built: &Path) -> Result<()> {
-        let syncs = SyncDelays::new(&built.join("nats-server"), &self.folder)?;
-        let (client, history) = (built.join("nats-client"), self.folder.join("history.jsonl"));
-        let nats = Nats::start(&syncs.program, &client, &self.folder, &history)?;
+        let syncs = SyncDelays::new(&built.join("nats-server"), &self.directory)?;
+        let (client, history) = (
+            built.join("nats-client"),
+            self.directory.join("history.jsonl"),
+        );
+        let nats = Nats::start(&syncs.program, &client, &self.directory, &history)?;
         let mut tail = Tail::at_the_end(&history)?;
         let healthy = self.stay_healthy();
         let faulty = self.suffer(&Hosts {

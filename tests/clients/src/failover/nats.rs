@@ -11,19 +11,19 @@ use super::NODES;
 use crate::network::Network;
 use crate::process::{Guarded, must};
 
-/// Builds the server and the client. Returns the folder with both.
+/// Builds the server and the client. Returns the directory with both.
 pub(super) fn build(root: &Path) -> Result<PathBuf> {
-    let folder = root.join("target/compat/nats");
+    let directory = root.join("target/compat/nats");
     for (name, package) in [
         ("nats-server", "github.com/nats-io/nats-server/v2"),
         ("nats-client", "."),
     ] {
         let mut go = Command::new("go");
         go.args(["build", "-mod=readonly", "-o"]);
-        go.arg(folder.join(name)).arg(package);
+        go.arg(directory.join(name)).arg(package);
         must(go.current_dir(root.join("tests/compat/nats")))?;
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Running servers and a client that publishes. Dropping it kills them.
@@ -36,11 +36,11 @@ pub(super) struct Nats {
 }
 
 impl Nats {
-    /// Starts the servers below `folder`, and moves the calling thread to the client's host.
+    /// Starts the servers below `directory`, and moves the calling thread to the client's host.
     pub(super) fn start(
         server: &Path,
         client: &Path,
-        folder: &Path,
+        directory: &Path,
         history: &Path,
     ) -> Result<Self> {
         let network = Network::new(NODES + 1)?;
@@ -50,8 +50,11 @@ impl Nats {
         };
         let mut servers = Vec::new();
         for place in 0..NODES {
-            let (ip, file) = (network.address(place), folder.join(format!("{place}.conf")));
-            let store = folder.join(format!("node-{place}"));
+            let (ip, file) = (
+                network.address(place),
+                directory.join(format!("{place}.conf")),
+            );
+            let store = directory.join(format!("node-{place}"));
             let configuration = format!(
                 "server_name: \"{place}\"\nlisten: {ip}:4222\n\
                  jetstream {{ store_dir: {store:?}, sync_interval: always }}\n\
@@ -62,7 +65,7 @@ impl Nats {
             network.enter(place)?;
             let mut command = Command::new("setpriv");
             command.args(["--pdeathsig", "KILL"]).arg(server);
-            command.stderr(File::create(folder.join(format!("{place}.log")))?);
+            command.stderr(File::create(directory.join(format!("{place}.log")))?);
             servers.push(Guarded(command.arg("--config").arg(file).spawn()?));
         }
         network.enter(NODES)?;

@@ -13,30 +13,30 @@ use crate::process::must;
 
 /// Controls the syncs of the processes that execute [`Self::program`].
 pub(crate) struct SyncDelays {
-    folder: PathBuf,
+    directory: PathBuf,
     /// A script that executes the server.
     pub(crate) program: PathBuf,
 }
 
 impl SyncDelays {
-    /// No sync is delayed at first. All files that are needed go into the folder.
-    pub(crate) fn new(server: &Path, folder: &Path) -> Result<Self> {
-        let (source, launcher) = (folder.join("syncs.c"), folder.join("syncs"));
+    /// No sync is delayed at first. All files that are needed go into the directory.
+    pub(crate) fn new(server: &Path, directory: &Path) -> Result<Self> {
+        let (source, launcher) = (directory.join("syncs.c"), directory.join("syncs"));
         fs::write(&source, include_str!("syncs.c"))?;
         let mut compiler = Command::new("cc");
         compiler.args(["-O2", "-pthread", "-Wall", "-Werror", "-o"]);
         must(compiler.arg(&launcher).arg(&source))?;
-        let program = folder.join("server");
+        let program = directory.join("server");
         let script = format!(
             "#!/bin/sh\nexec '{}' '{}' '{}' \"$@\"\n",
             launcher.display(),
-            folder.join("orders").display(),
+            directory.join("orders").display(),
             server.display()
         );
         fs::write(&program, script)?;
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-        let folder = folder.to_owned();
-        Ok(Self { folder, program })
+        let directory = directory.to_owned();
+        Ok(Self { directory, program })
     }
 
     /// Delays a random share of the syncs of a process from now on.
@@ -50,8 +50,11 @@ impl SyncDelays {
     }
 
     fn order(&self, pid: u32, order: &str) -> Result<()> {
-        let next = self.folder.join("next-order");
+        let next = self.directory.join("next-order");
         fs::write(&next, order)?;
-        Ok(fs::rename(next, self.folder.join(format!("orders.{pid}")))?)
+        Ok(fs::rename(
+            next,
+            self.directory.join(format!("orders.{pid}")),
+        )?)
     }
 }

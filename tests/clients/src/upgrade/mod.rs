@@ -1,13 +1,13 @@
 //! `cargo xtask upgrade`: upgrades three nodes of a release to the current version one by one, and back, under the load of real
 //! clients.
 //!
-//! Clients of Java and librdkafka write, read and run transactions as in [`chaos`](crate::chaos); `dlog produce` and `dlog
-//! consume --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands
-//! (`roll`), as in docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or
-//! reordered, for offsets of groups that went back, and for replicas that differ. If the release has logins and object storage, the
-//! nodes use both (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). Before the downgrade, the
-//! cluster commits by quorum for a while (`commit_rule`). The downgrade begins with a degraded node in a mixed cluster (`verdict`). Before all that, the last release opens the folder of a single current node that was
-//! killed with records in its write buffer.
+//! Clients of Java and librdkafka write, read and run transactions as in [`chaos`](crate::chaos); `dlog produce` and `dlog consume
+//! --group` of both versions take part (`own`). The program of each node is replaced with an operator's commands (`roll`), as in
+//! docs/UPGRADING.md. At the end the same judges as in `chaos` look for records that are lost, duplicated or reordered, for offsets
+//! of groups that went back, and for replicas that differ. If the release has logins and object storage, the nodes use both
+//! (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). Before the downgrade, the cluster commits by
+//! quorum for a while (`commit_rule`). The downgrade begins with a degraded node in a mixed cluster (`verdict`). Before all that,
+//! the last release opens the data directory of a single current node that was killed with records in its write buffer.
 
 mod commit_rule;
 pub mod features;
