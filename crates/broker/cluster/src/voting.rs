@@ -11,6 +11,7 @@ use dlog_env::task::BoxFuture;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{BrokerLife, MetadataImage, commit_rules, verdicts};
+use dlog_replication::quorum::votes_needed;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
@@ -20,8 +21,8 @@ use super::{Cluster, Command, PeerAnswer, PeerRequest, Purpose};
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which a round waits for degraded nodes after all others have responded.
-const DEGRADED_VOTE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Time for which an early round waits for votes that it probably does not need.
+const SPARE_VOTE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The pause between two rounds doubles from the first value to the second while the metadata stays the same.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -178,17 +179,15 @@ pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> 
                     let limit = time_limit(&image, now, &responding, wait);
                     (*partition, open_since.has_lasted(partition, limit))
                 };
-                // A degraded node may be too slow for the first rounds. Later rounds show that its vote is needed.
-                let is_fresh = |it: &PartitionEpoch| !open_since.has_lasted(it, VOTE_TIMEOUT / 2);
-                let degraded_timeout = if open.keys().all(is_fresh) && !wait.is_zero() {
-                    DEGRADED_VOTE_TIMEOUT
-                } else {
-                    VOTE_TIMEOUT
-                };
+                let partitions: Vec<_> = open.iter().map(with_timeout).collect();
+                // A node may be too slow for the first rounds. Later rounds show that its vote is needed.
+                let is_early = partitions.iter().all(|(partition, has_timed_out)| {
+                    !has_timed_out && !open_since.has_lasted(partition, VOTE_TIMEOUT / 2)
+                });
                 let round = VotingRound {
-                    partitions: open.iter().map(with_timeout).collect(),
+                    partitions,
                     long_down: long_down.map(|(node, _)| *node).collect(),
-                    responses: collect_votes(&cluster, &own, &image, &open, degraded_timeout).await,
+                    responses: collect_votes(&cluster, &own, &image, &open, is_early).await,
                 };
                 cluster.decide(&Command::ElectByVotes(round)).await;
                 log_timed_elections(&image, &cluster.image());
@@ -207,12 +206,32 @@ pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> 
     })
 }
 
+/// Whether all open elections are those of quorums, and these nodes are enough to decide one of them.
+fn can_decide_by_quorum(
+    image: &MetadataImage,
+    open: &BTreeMap<PartitionEpoch, &PartitionState>,
+    voted: &[NodeVotes],
+) -> bool {
+    let flags = ReplicaFlags::of(image);
+    let has_enough = |(partition, now): (&PartitionEpoch, &&PartitionState)| {
+        let counts = |it: &&NodeVotes| {
+            now.isr.contains(&it.node) && !flags.has(Flag::Unverified, it.node, partition.key())
+        };
+        voted.iter().filter(counts).count() >= votes_needed(now.isr.len())
+    };
+    open.iter().any(has_enough)
+        && open
+            .iter()
+            .all(|(partition, now)| commit_rules::of(image, partition.key()).needs_votes(now))
+}
+
+/// Asks all running replicas. An early round waits only briefly for degraded nodes, and for those that a quorum does not need.
 async fn collect_votes(
     cluster: &Cluster,
     own: &OwnPartitions,
     image: &MetadataImage,
     open: &BTreeMap<PartitionEpoch, &PartitionState>,
-    degraded_timeout: Duration,
+    is_early: bool,
 ) -> Vec<NodeVotes> {
     let mut requests = BTreeMap::<i32, Vec<PartitionEpoch>>::new();
     for (partition, now) in open {
@@ -242,8 +261,9 @@ async fn collect_votes(
         .collect();
     let mut responses = Vec::new();
     loop {
-        let limit = if healthy_awaited == 0 {
-            degraded_timeout
+        let has_enough = || healthy_awaited == 0 || can_decide_by_quorum(image, open, &responses);
+        let limit = if is_early && has_enough() {
+            SPARE_VOTE_TIMEOUT
         } else {
             VOTE_TIMEOUT
         };
