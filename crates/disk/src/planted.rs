@@ -170,13 +170,23 @@ pub enum Fault {
     ImmediateSwitch,
     /// A majority commits records of earlier leader epochs.
     QuorumOfEarlierEpoch,
+    /// All votes report the same leader epoch, so an election compares only the ends of the logs.
+    LongestLogWins,
+    /// An election among the members of a quorum needs no additional vote for a member that has crashed.
+    CrashedVoterTrusted,
+    /// A leader proposes to remove a member of a quorum before the others have all committed records.
+    EarlyIsrShrink,
+    /// A leader commits by a quorum of the old ISR while its proposal is pending.
+    ProposalForgotten,
+    /// A leader deletes all records while a member of its quorum may have diverged.
+    DeletionWhileDiverged,
     /// A node stops accounting for the uncopied records of a partition when that moves to other nodes.
     MovedRecordsForgotten,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 83] = [
+    pub const ALL: [Self; 88] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -259,6 +269,11 @@ impl Fault {
         Self::LostLogVotes,
         Self::ImmediateSwitch,
         Self::QuorumOfEarlierEpoch,
+        Self::LongestLogWins,
+        Self::CrashedVoterTrusted,
+        Self::EarlyIsrShrink,
+        Self::ProposalForgotten,
+        Self::DeletionWhileDiverged,
         Self::MovedRecordsForgotten,
     ];
 }

@@ -23,6 +23,9 @@ const FAULTY_DISKS: &str =
 /// The arguments of a short run of a cluster that commits by quorum.
 const QUORUM: &str = "--nodes 3 --work 5 --queues --without queues --with quorum";
 
+/// The same with five nodes.
+const LARGE_QUORUM: &str = "--nodes 5 --work 5 --queues --without queues --with quorum";
+
 /// One search for each fault.
 #[rustfmt::skip]
 pub const SEARCHES: &[Search] = &[
@@ -107,9 +110,14 @@ pub const SEARCHES: &[Search] = &[
     (Fault::SingleQuorumVote,        QUORUM, 1..=2000),
     (Fault::QuorumLeaderAppointed,   QUORUM, 1..=2000),
     (Fault::ControllerShrinksQuorum, QUORUM, 1..=2000),
-    (Fault::LostLogVotes,            "--nodes 5 --work 5 --queues --without queues --with quorum", 1..=2000),
+    (Fault::LostLogVotes,            LARGE_QUORUM, 1..=2000),
     (Fault::ImmediateSwitch,         QUORUM, 1..=2000),
     (Fault::QuorumOfEarlierEpoch,    QUORUM, 1..=2000),
+    (Fault::LongestLogWins,          LARGE_QUORUM, 1..=2000),
+    (Fault::CrashedVoterTrusted,     "--nodes 3 --work 1 --queues --without queues,journal --with quorum", 1..=2000),
+    (Fault::EarlyIsrShrink,          QUORUM, 1..=2000),
+    (Fault::ProposalForgotten,       QUORUM, 1..=2000),
+    (Fault::DeletionWhileDiverged,   LARGE_QUORUM, 1..=2000),
     (Fault::MovedRecordsForgotten,   "--nodes 3 --work 1 --plain --with copies", 1..=200),
 ];
 

@@ -24,7 +24,8 @@ use dlog_storage::record::{Batch, Record};
 use dlog_storage::{Log, ReadLimit};
 use uuid::Uuid;
 
-use self::commits::{Commits, PartitionKey};
+use self::commits::Commits;
+pub use self::commits::PartitionKey;
 pub use self::report::report;
 use crate::machine::Machine;
 use crate::run::{ARCHIVE, CHANGING, LARGE_CLUSTER, MOVED, PULSED};

@@ -23,6 +23,7 @@ pub mod secure;
 mod share;
 mod share_member;
 mod share_session;
+pub mod single_attempt;
 mod streams_member;
 pub mod tiered;
 mod transaction;

@@ -438,9 +438,8 @@ impl World {
     }
 
     pub(super) fn start_all_except(&mut self, nodes: &[Node], late: Node) -> Result<()> {
-        for Node { at, .. } in nodes.iter().filter(|it| it.id != late.id) {
-            self.faults
-                .end_fault(*at, &mut self.machines[*at], &self.net)?;
+        for node in nodes.iter().filter(|it| it.id != late.id) {
+            self.end_fault_of(*node)?;
         }
         Ok(())
     }

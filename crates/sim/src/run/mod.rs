@@ -6,6 +6,7 @@
 mod accidents;
 mod beyond_model;
 mod compacted_damage;
+mod diverged;
 mod earlier_release;
 mod faulty_disk;
 mod lost_disks;
@@ -59,6 +60,8 @@ pub const RECREATED: &str = "mortal";
 pub const ARCHIVE: &str = "archive";
 /// The topic that moves while its uploads fail. It has one replica, so that none stays in place.
 pub const MOVED: &str = "moved";
+/// The topic in which a member of a quorum has diverged. It has one partition.
+const DIVERGED: &str = "diverged";
 /// A compacted topic.
 const TABLE: &str = "table";
 /// The topic of the share group.

@@ -218,6 +218,11 @@ impl World {
         }
     }
 
+    pub(super) fn end_fault_of(&mut self, node: Node) -> Result<()> {
+        self.faults
+            .end_fault(node.at, &mut self.machines[node.at], &self.net)
+    }
+
     pub(super) fn cure(&mut self) -> Result<()> {
         self.faults.end(&mut self.machines, &self.net)
     }

@@ -7,8 +7,10 @@ use anyhow::{Result, bail};
 use dlog_client::ConfigResource;
 use dlog_metadata::commit_rules::{self, CommitRule};
 
-use super::World;
+use super::faulty_disk::LATE_START_MS;
 use super::progress::{FOREVER_MS, Node, PARTITIONS, TRIPLE, demands};
+use super::{LARGE_CLUSTER, World};
+use crate::disks::Damage;
 use crate::faults::{Cut, Fault};
 
 /// The share of the runs with this phase, in percent. It replaces the later phases, whose topics it uses.
@@ -36,6 +38,8 @@ struct Trailing {
     holder: Node,
     /// The paused follower.
     member: Node,
+    /// The index of the partition.
+    index: i32,
 }
 
 impl World {
@@ -46,6 +50,9 @@ impl World {
 
     /// See the module's documentation.
     pub(super) fn outlast_trailing_members(&mut self) -> Result<()> {
+        if self.nodes().len() == LARGE_CLUSTER {
+            self.outlast_diverged_member()?;
+        }
         let load = self.begin_pulses(3..=3, &[])?;
         for _ in 0..ROUNDS {
             self.set_commit_default("quorum")?;
@@ -89,6 +96,7 @@ impl World {
                         leader,
                         holder,
                         member,
+                        index,
                     });
                 }
             }
@@ -103,8 +111,9 @@ impl World {
             leader,
             holder,
             member,
+            index,
         } = trailing;
-        match self.random.below(8) {
+        match self.random.below(9) {
             0 => self.impose(Fault::PowerLoss(FOREVER_MS), leader),
             1 => self.impose(Fault::Restart(FOREVER_MS), leader),
             2 => self.impose(Fault::Restart(FOREVER_MS), holder),
@@ -133,6 +142,15 @@ impl World {
                 let lost = [leader, holder][self.random.index(2)];
                 self.replace_disk(lost.at)?;
             }
+            7 => {
+                // A member that only resumes could still receive the records from its socket.
+                self.end_fault_of(member)?;
+                self.kill(&[leader, holder, member]);
+                let newest = self.segments_of(holder, TRIPLE, index)?.pop();
+                self.damage(holder, Damage::TruncatedAtBatch, newest.as_slice())?;
+                self.start_all_except(&[holder, member], leader)?;
+                self.wait(LATE_START_MS)?;
+            }
             _ => self.kill(&[holder]),
         }
         self.wait_briefly()?;
@@ -144,11 +162,6 @@ impl World {
     fn wait_briefly(&mut self) -> Result<()> {
         let gap_ms = self.random.below(MAX_GAP_MS);
         self.wait(gap_ms)
-    }
-
-    fn end_fault_of(&mut self, node: Node) -> Result<()> {
-        self.faults
-            .end_fault(node.at, &mut self.machines[node.at], &self.net)
     }
 
     fn replace_disk(&mut self, at: usize) -> Result<()> {

@@ -89,7 +89,7 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
         let elected = if commit_rules::of(image, key).needs_votes(now) {
             let status = |node: i32| VoterStatus {
                 rank: verdicts::rank(image, node),
-                is_verified: is_verified(node),
+                is_verified: is_verified(node) || is_planted(Fault::CrashedVoterTrusted),
                 has_lost_log: flags.has(Flag::LostLog, node, key),
                 is_evicted: flags.has(Flag::Evicted, node, key),
             };

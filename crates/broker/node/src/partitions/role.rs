@@ -199,6 +199,18 @@ pub(super) fn safe_end(log: &Log) -> i64 {
     }
 }
 
+/// The proposal of [`Fault::EarlyIsrShrink`].
+fn early_shrink(now: &PartitionState, requests: &Requests) -> Option<IsrChange> {
+    let staying = now.isr.difference(&requests.evicted);
+    let isr: Vec<_> = staying.map(|node| (*node, -1)).collect();
+    let keeps_leader = isr.iter().any(|(node, _)| now.leader == Some(*node));
+    (keeps_leader && isr.len() == now.isr.len() - 1).then_some(IsrChange {
+        leader_epoch: now.leader_epoch,
+        partition_epoch: now.partition_epoch,
+        isr,
+    })
+}
+
 impl Partition {
     /// The state of the partition in the metadata, as far as this node has applied it.
     pub fn standing(&self) -> Guard<Arc<Standing>> {
@@ -296,7 +308,9 @@ impl Partition {
     /// Whether records up to the high watermark may be deleted now. See [`Leadership::may_delete_records`].
     pub fn may_delete_records(&self) -> bool {
         match &*self.roles.role_state.lock() {
-            RoleState::Lead(leads) => leads.may_delete_records(),
+            RoleState::Lead(leads) => {
+                leads.may_delete_records() || is_planted(Fault::DeletionWhileDiverged)
+            }
             RoleState::Nothing | RoleState::Follow(_) => true,
         }
     }
@@ -360,10 +374,13 @@ impl Partition {
         if self.offline_reason().is_some() && !is_planted(Fault::OfflineReplicaRejoins) {
             self.give_up();
         }
-        Ok(self.step(brokers, i64::MIN, |leads| {
+        let early = is_planted(Fault::EarlyIsrShrink).then(|| early_shrink(now, &requests));
+        let mut next = self.step(brokers, i64::MIN, |leads| {
             leads.learned(now.clone());
             leads.configure(rule, min_insync, requests);
-        }))
+        });
+        next.proposal = next.proposal.or(early.flatten());
+        Ok(next)
     }
 
     /// Follows a leader in the epoch of `now`.
@@ -511,8 +528,12 @@ impl Partition {
         let next = self.with_leadership(|leads| {
             act(leads);
             let proposal = leads.propose_ranked(overdue, min_insync, can_join, rank);
+            let successor = proposal.as_ref().and_then(|_| leads.proposed_successor());
+            if is_planted(Fault::ProposalForgotten) {
+                proposal.iter().for_each(|it| leads.refused(it));
+            }
             NextStep {
-                successor: proposal.as_ref().and_then(|_| leads.proposed_successor()),
+                successor,
                 proposal,
                 awaits_broker: awaits_broker.get(),
                 awaits_flush: leads.awaits_own_flush(),

@@ -33,6 +33,9 @@ impl Partition {
         let (end, mut epochs) = (safe_end(log), log.leader_epochs());
         epochs.retain(|(_, start)| *start < end);
         epochs.drain(..epochs.len().saturating_sub(MAX_EPOCHS));
+        if is_planted(Fault::LongestLogWins) {
+            epochs.iter_mut().for_each(|(epoch, _)| *epoch = 0);
+        }
         let failing_high_watermark = self.keeps_failing_reads().then(|| log.high_watermark());
         Some(Vote {
             end,
