@@ -1,5 +1,8 @@
 //! Programs that tests start: whether they are installed, their output, and their end.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -25,6 +28,15 @@ pub fn install_package(name: &str) -> bool {
     // An old list of packages may still be good enough.
     drop(apt(&["update", "-q"]));
     apt(&["install", "-q", "-y", "--no-install-recommends", name]).is_ok()
+}
+
+/// Writes an executable shell script with one command.
+pub(crate) fn write_script(path: &Path, command: &str) -> Result<()> {
+    fs::write(path, format!("#!/bin/sh\n{command}\n"))?;
+    Ok(fs::set_permissions(
+        path,
+        fs::Permissions::from_mode(0o755),
+    )?)
 }
 
 /// Runs a program to its end. Returns its output without the last line end.

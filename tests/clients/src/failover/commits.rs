@@ -16,7 +16,7 @@ use super::brokers::{Brokers, System};
 use super::measure::{Latencies, Tail, let_pass};
 use super::nats::{self, Nats};
 use super::producers::Producers;
-use super::{LIBRARIES, NODES};
+use super::{LIBRARIES, NODES, given_or};
 use crate::cluster::{Cluster, Setup};
 use crate::eos::clients::now;
 use crate::eos::programs::Programs;
@@ -25,6 +25,8 @@ use crate::network::{Loss, Network, on_own_thread};
 use crate::retry;
 
 const WARM_UP: Duration = Duration::from_secs(5);
+/// Kafka's JVMs keep the cores busy for longer.
+const KAFKA_WARM_UP: Duration = Duration::from_secs(60);
 /// A pause or a stall begins once in this time.
 const PERIOD: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(400);
@@ -92,15 +94,6 @@ impl Subject {
     }
 }
 
-/// The given values, or all if none is given.
-fn selected<T: ValueEnum>(given: &[T]) -> &[T] {
-    if given.is_empty() {
-        T::value_variants()
-    } else {
-        given
-    }
-}
-
 /// Runs the selected trials, and prints a table.
 pub(super) fn run(
     programs: &Programs,
@@ -109,11 +102,11 @@ pub(super) fn run(
     directory: &Path,
 ) -> Result<()> {
     faults::prepare_all()?;
-    let subjects = selected(&options.subject);
+    let subjects = given_or(&options.subject, Subject::value_variants());
     let has_nats = subjects.contains(&Subject::Nats);
     let nats = has_nats.then(|| nats::build(root)).transpose()?;
     println!("\nAll times are in ms.\n\n{HEADER}");
-    for &situation in selected(&options.situation) {
+    for &situation in given_or(&options.situation, Situation::value_variants()) {
         for &subject in subjects.iter().filter(|it| it.takes_part_in(situation)) {
             let trial = Trial {
                 situation,
@@ -225,7 +218,8 @@ impl Trial {
 
     /// Returns the span in which the healthy cluster is measured.
     fn stay_healthy(&self) -> Range<u64> {
-        thread::sleep(WARM_UP);
+        let is_kafka = self.subject == Subject::Kafka;
+        thread::sleep(if is_kafka { KAFKA_WARM_UP } else { WARM_UP });
         let span = let_pass(self.length / 2);
         thread::sleep(DRAIN);
         span

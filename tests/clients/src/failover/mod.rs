@@ -95,6 +95,11 @@ enum Victim {
 /// How long a client's writes waited: for partitions that the failed node led, and for the others.
 type Waits = BTreeMap<(Failure, Victim, &'static str), (Vec<Duration>, Vec<Duration>)>;
 
+/// The values of a list option, or its default if none is given.
+fn given_or<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
+    if given.is_empty() { default } else { given }
+}
+
 /// Runs it as one step, and prints the tables.
 pub fn run(steps: &mut Steps, options: &FailoverOptions) {
     steps.record("failover", |root| {

@@ -11,10 +11,10 @@ use std::{fs, thread};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
-use super::NODES;
 use super::brokers::{Brokers, System};
 use super::measure::{Tail, let_pass};
 use super::producers::Producers;
+use super::{NODES, given_or};
 use crate::eos::programs::Programs;
 use crate::faults::{self, Fault, Medium};
 use crate::network::on_own_thread;
@@ -53,14 +53,11 @@ impl SickOptions {
     }
 
     fn trials(&self) -> Vec<Trial> {
-        fn or<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
-            if given.is_empty() { default } else { given }
-        }
         let length = Duration::from_secs(self.fault_seconds);
         let mut trials = Vec::new();
-        for &row in or(&self.fault, Row::value_variants()) {
-            for &role in or(&self.role, NodeRole::value_variants()) {
-                for &system in or(&self.system, &[System::Dlog]) {
+        for &row in given_or(&self.fault, Row::value_variants()) {
+            for &role in given_or(&self.role, NodeRole::value_variants()) {
+                for &system in given_or(&self.system, &[System::Dlog]) {
                     trials.push(Trial {
                         row,
                         role,

@@ -1,7 +1,6 @@
 //! Delays single syncs of servers, without slowing their other system calls (`syncs.c`).
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::eos::clients::now;
-use crate::process::must;
+use crate::process::{must, write_script};
 
 /// Controls the syncs of the processes that execute [`Self::program`].
 pub(crate) struct SyncDelays {
@@ -27,14 +26,13 @@ impl SyncDelays {
         compiler.args(["-O2", "-pthread", "-Wall", "-Werror", "-o"]);
         must(compiler.arg(&launcher).arg(&source))?;
         let program = directory.join("server");
-        let script = format!(
-            "#!/bin/sh\nexec '{}' '{}' '{}' \"$@\"\n",
+        let command = format!(
+            "exec '{}' '{}' '{}' \"$@\"",
             launcher.display(),
             directory.join("orders").display(),
             server.display()
         );
-        fs::write(&program, script)?;
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+        write_script(&program, &command)?;
         let directory = directory.to_owned();
         Ok(Self { directory, program })
     }

@@ -2,13 +2,12 @@
 //! (`flushes.c`).
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
 
-use crate::process::must;
+use crate::process::{must, write_script};
 
 /// Controls the flushes of the nodes.
 pub(super) struct Flushes {
@@ -26,14 +25,13 @@ impl Flushes {
         compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
         must(compiler.arg(&library).arg(&source))?;
         let (orders, program) = (folder.join("flushes"), folder.join("dlog"));
-        let script = format!(
-            "#!/bin/sh\nLD_PRELOAD='{}' DLOG_TEST_FLUSHES='{}' exec '{}' \"$@\"\n",
+        let command = format!(
+            "LD_PRELOAD='{}' DLOG_TEST_FLUSHES='{}' exec '{}' \"$@\"",
             library.display(),
             orders.display(),
             dlog.display()
         );
-        fs::write(&program, script)?;
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+        write_script(&program, &command)?;
         Ok(Self { orders, program })
     }
 
