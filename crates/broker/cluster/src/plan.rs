@@ -511,6 +511,7 @@ impl Planner<'_> {
                 ));
             }
             ConfigResource::Broker(_) => {
+                check_scope(resource, changes)?;
                 readers::check_broker_settings(self.image, changes)?;
                 configs::check_broker_config
             }
@@ -640,4 +641,20 @@ fn unknown_topic(name: &str) -> TopicError {
         ResponseError::UnknownTopicOrPartition,
         format!("The topic '{name}' does not exist."),
     )
+}
+
+/// Refuses a value for one broker if only the controller reads the setting. Its effect would change with each new controller.
+fn check_scope(
+    resource: &ConfigResource,
+    changes: &[(String, Option<String>)],
+) -> Result<(), TopicError> {
+    const CLUSTER_ONLY: [&str; 2] = ["dlog.commit", "dlog.controller.voters"];
+    let mut set = changes.iter().filter(|(_, value)| value.is_some());
+    match set.find(|(name, _)| CLUSTER_ONLY.contains(&name.as_str())) {
+        Some((name, _)) if matches!(resource, ConfigResource::Broker(Some(_))) => {
+            let message = format!("{name} applies to the whole cluster: set it for all brokers");
+            Err(TopicError::new(ResponseError::InvalidRequest, message))
+        }
+        _ => Ok(()),
+    }
 }

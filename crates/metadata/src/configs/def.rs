@@ -332,6 +332,9 @@ impl ConfigDef {
             Check::Between(_, most) if number > most => {
                 Err(format!("Value must be no more than {most}"))
             }
+            Check::OneOf(numbers) if !numbers.contains(&number.to_string().as_str()) => {
+                Err(format!("Value must be one of: {}", numbers.join(", ")))
+            }
             Check::PositiveOrNoLimit if number == 0 => {
                 Err("Value must be unlimited (-1) or at least 1".to_owned())
             }
