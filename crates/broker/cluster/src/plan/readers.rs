@@ -1,6 +1,7 @@
 //! Keeps features of newer releases away from nodes that would misread or ignore them.
 
 use dlog_broker_node::tiering;
+use dlog_metadata::commit_rules::TopicRule;
 use dlog_metadata::configs::broker::ClientValues;
 use dlog_metadata::configs::group::queue::needs_queue_version;
 use dlog_metadata::configs::topic::{is_quorum_setting, needed_version};
@@ -50,8 +51,9 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     let by_quorum = commit_rules::topics(image).find_map(|id| image.topic_by_id(id));
     if let Some(topic) = by_quorum.filter(|_| reads < QUORUM_VERSION) {
         let message = format!(
-            "the topic {} commits by quorum, which this release cannot do: start the release of the other nodes, or set dlog.commit=all first (docs/UPGRADING.md)",
-            topic.name
+            "the topic {} commits by quorum, which this release does not support: {} (docs/UPGRADING.md#downgrade)",
+            topic.name,
+            how_to_end_quorum(image, topic)
         );
         return Err(TopicError::new(ResponseError::UnsupportedVersion, message));
     }
@@ -88,6 +90,21 @@ pub(crate) fn check_reader(image: &MetadataImage, reads: u32) -> Result<(), Topi
     }
     let message = "the cluster has users, ACLs or quotas, which this release cannot read: start the release of the other nodes";
     Err(TopicError::new(ResponseError::UnsupportedVersion, message))
+}
+
+/// The next step of an operator who wants to downgrade.
+fn how_to_end_quorum(image: &MetadataImage, topic: &TopicImage) -> String {
+    let mut own = topic.configs.iter();
+    if commit_rules::of_topic(image, topic.id) != Some(&TopicRule::Quorum) {
+        "run the newer release on this node until the switch to `all` has finished".to_owned()
+    } else if own.any(|(name, value)| is_quorum_setting(name, value)) {
+        format!(
+            "run `dlog topic alter {} --reset dlog.commit` first",
+            topic.name
+        )
+    } else {
+        "run `dlog config set dlog.commit=all` first".to_owned()
+    }
 }
 
 fn needs_teams_version(security: &SecurityImage) -> bool {
@@ -153,6 +170,30 @@ mod tests {
         exclude_each_other("dlog.deletion.protection", "true", 14);
         exclude_each_other("dlog.schema.check", "id", SCHEMA_CHECK_VERSION);
         exclude_each_other("dlog.schema.check.key", "payload", SCHEMA_CHECK_VERSION);
+    }
+
+    #[test]
+    fn the_refusal_of_an_old_node_gives_the_next_step_to_end_quorum_commit() {
+        let mut image = MetadataImage::default();
+        let partitions = vec![PartitionState::new(vec![1])];
+        apply(&mut image, [registered(1, None)]);
+        apply(&mut image, topic_records("t", partitions));
+        let rule = |rule| commit_rules::record(image.topic("t").unwrap().id, Some(&rule));
+        let own_setting = MetadataRecord::ConfigChanged {
+            resource: ConfigResource::Topic("t".to_owned()),
+            name: "dlog.commit".to_owned(),
+            value: Some("quorum".to_owned()),
+        };
+        let steps = [
+            (rule(TopicRule::Quorum), "config set dlog.commit=all"),
+            (own_setting, "topic alter t --reset dlog.commit"),
+            (rule(TopicRule::Switching([0].into())), "until the switch"),
+        ];
+        for (record, advice) in steps {
+            apply(&mut image, [record]);
+            let error = check_reader(&image, QUORUM_VERSION - 1).unwrap_err();
+            assert!(error.message.contains(advice), "{error}");
+        }
     }
 
     #[test]
