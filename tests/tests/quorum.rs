@@ -124,6 +124,25 @@ fn a_trailing_member_does_not_replace_a_leader_that_has_more_records() {
 }
 
 #[test]
+fn status_explains_that_an_empty_replica_does_not_complete_a_majority() {
+    let mut site = Site::start(3, &NO_EVICTION);
+    site.until_isr_lag(0);
+    let nodes = site.nodes.clone();
+    for node in &nodes {
+        site.cluster.pause(*node).unwrap();
+    }
+    nodes.iter().for_each(|it| site.cluster.kill(*it).unwrap());
+    let log = site.cluster.data_dir(nodes[1]).join(format!("{TOPIC}-0"));
+    std::fs::remove_dir_all(log).unwrap();
+    for node in &nodes[1..] {
+        site.cluster.launch(*node).unwrap();
+    }
+    site.until_status(nodes[2], "1 partition(s) cannot elect a leader");
+    site.cluster.launch(nodes[0]).unwrap();
+    site.assert_serves(nodes[2], &[0]);
+}
+
+#[test]
 fn a_forced_quorum_reports_that_its_survivor_may_lack_records() {
     let mut site = Site::start(3, &NO_EVICTION);
     site.let_follower_trail();
@@ -138,6 +157,26 @@ fn a_forced_quorum_reports_that_its_survivor_may_lack_records() {
     assert!(report.contains("are lost: orders-0"), "{report}");
     site.cluster.launch(nodes[2]).unwrap();
     site.assert_serves(nodes[2], &[0]);
+}
+
+#[test]
+fn status_shows_the_rule_in_effect_and_misleading_settings_are_refused() {
+    let site = Site::start(3, &[]);
+    let (node, operator) = (site.nodes[0], site.cluster.operator());
+    let create = "topic create pair --replicas 2 --config dlog.commit=quorum";
+    operator.run(create).unwrap();
+    site.until_status(node, "1 topic(s) commit by quorum: orders\n");
+    site.until_status(node, "1 topic(s) commit on all in-sync replicas: pair\n");
+    operator.run("config set dlog.commit=all").unwrap();
+    site.until_status(node, "commit on all in-sync replicas: orders, pair\n");
+    for (setting, reason) in [
+        ("dlog.commit=all --broker 1", "the whole cluster"),
+        ("dlog.controller.voters=3 --broker 1", "the whole cluster"),
+        ("dlog.controller.voters=4", "one of: 3, 5, 7"),
+    ] {
+        let error = operator.run(&format!("config set {setting}")).unwrap_err();
+        assert!(format!("{error:#}").contains(reason), "{error:#}");
+    }
 }
 
 #[test]

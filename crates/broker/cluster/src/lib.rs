@@ -23,6 +23,7 @@ mod auto_rebalance;
 pub mod bootstrap;
 pub mod client_fencing;
 pub(crate) mod command;
+pub mod commit_status;
 mod conditions;
 mod connecting;
 mod disk_budget;
@@ -480,12 +481,30 @@ impl Cluster {
     /// Waits while the process of a broker has ended, and its partitions have no new leader yet. At that moment its
     /// clients ask for the leader. If they got the old one, they would try it for seconds before they ask again.
     pub async fn until_replaced(&self) {
+        self.wait_after_exit(|| self.is_missing_a_broker() || self.is_electing_after_exit())
+            .await;
+    }
+
+    /// Waits while quorums elect the successors of a process that has just ended. Less urgent commands would delay the elections.
+    pub async fn until_elected(&self) {
+        self.wait_after_exit(|| self.is_electing_after_exit()).await;
+    }
+
+    async fn wait_after_exit(&self, must_wait: impl Fn() -> bool) {
         let deadline = Instant::now() + MAX_LEADER_WAIT;
         let mut states = self.controller.watch();
-        while self.links.has_ended() && self.is_missing_a_broker() && Instant::now() < deadline {
+        while self.links.has_ended() && must_wait() && Instant::now() < deadline {
             // The timeout is for a process that still runs: only the connection broke.
             let _ = tokio::time::timeout(RETRY_PAUSE, states.changed()).await;
         }
+    }
+
+    fn is_electing_after_exit(&self) -> bool {
+        let image = self.image();
+        let mut addresses = image
+            .brokers()
+            .filter_map(|it| address_in(&image, it.node_id));
+        addresses.any(|it| self.links.has_just_ended(&it)) && voting::is_any_quorum_electing(&image)
     }
 
     fn is_missing_a_broker(&self) -> bool {

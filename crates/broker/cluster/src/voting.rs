@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_node::partitions::{Partitions, state_in};
+use dlog_broker_node::partitions::{PartitionKey, Partitions, state_in};
 use dlog_env::task::BoxFuture;
 use dlog_metadata::record::PartitionState;
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
@@ -17,6 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
 use super::message::votes::{NodeVotes, PartitionEpoch, VotingRound};
+use super::status::is_of_clients;
 use super::{Cluster, Command, PeerAnswer, PeerRequest, Purpose};
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,17 +35,28 @@ const RECOVERY_WAIT_FACTOR: u32 = 10;
 /// Returns the partitions of this node, once it serves.
 pub(crate) type OwnPartitions = Box<dyn Fn() -> Option<Arc<Partitions>> + Send + Sync>;
 
+/// The partitions without a leader in which a majority must vote.
+fn leaderless_quorums(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (PartitionKey, &PartitionState)> {
+    let topics = commit_rules::topics(image).filter_map(|id| image.topic_by_id(id));
+    let partitions = topics.flat_map(|topic| {
+        let keys = (0..).map(|index| (topic.id, index));
+        keys.zip(topic.partitions.iter())
+    });
+    partitions
+        .filter(|(key, now)| now.leader.is_none() && commit_rules::of(image, *key).needs_votes(now))
+}
+
+/// Whether any partition only waits for the votes of running members.
+pub(crate) fn is_any_quorum_electing(image: &MetadataImage) -> bool {
+    leaderless_quorums(image).any(|(key, now)| commit_rules::is_electing(image, key, now))
+}
+
 /// The partitions that need an election by votes, and have a running ISR member.
 fn open_elections(image: &MetadataImage) -> BTreeMap<PartitionEpoch, &PartitionState> {
     let unverified = ReplicaFlags::of(image).replicas(Flag::Unverified);
-    let by_quorum = commit_rules::topics(image).filter_map(|id| image.topic_by_id(id));
-    let by_quorum = by_quorum.flat_map(|topic| {
-        let leaderless = (0..)
-            .zip(topic.partitions.iter())
-            .filter(|(_, now)| now.leader.is_none());
-        let keys = leaderless.map(|(index, now)| ((topic.id, index), now));
-        keys.filter_map(|(key, now)| commit_rules::of(image, key).needs_votes(now).then_some(key))
-    });
+    let by_quorum = leaderless_quorums(image).map(|(key, _)| key);
     let open = unverified
         .map(|(_, key)| key)
         .chain(by_quorum)
@@ -85,11 +97,26 @@ fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
     others.chain([cluster.identity.node_id]).collect()
 }
 
-/// A message for each node that elections are waiting for.
+/// Whether too few members of a quorum can vote. No time limit ends such an election.
+fn lacks_majority(image: &MetadataImage, key: PartitionKey, now: &PartitionState) -> bool {
+    let flags = ReplicaFlags::of(image);
+    let can_vote = |it: &&i32| image.is_active(**it) && !flags.has(Flag::LostLog, **it, key);
+    now.isr.iter().filter(can_vote).count() < votes_needed(now.isr.len())
+}
+
+/// Messages about the elections that wait: one for each node that they wait for, and one for those that lack a majority.
 pub fn describe_waits(image: &MetadataImage) -> Vec<String> {
-    let mut counts = BTreeMap::<(i32, bool), usize>::new();
+    let (mut counts, mut without_majority) = (BTreeMap::<(i32, bool), usize>::new(), 0);
     for (partition, now) in open_elections(image) {
-        let is_by_quorum = commit_rules::of(image, partition.key()).needs_votes(now);
+        let key = partition.key();
+        if !image.topic_by_id(key.0).is_some_and(|it| is_of_clients(it)) {
+            continue;
+        }
+        let is_by_quorum = commit_rules::of(image, key).needs_votes(now);
+        if is_by_quorum && lacks_majority(image, key, now) {
+            without_majority += 1;
+            continue;
+        }
         let has_vote = |node: &i32| !is_by_quorum || now.isr.contains(node);
         for node in now
             .settled()
@@ -108,7 +135,13 @@ pub fn describe_waits(image: &MetadataImage) -> Vec<String> {
             "{count} partition(s) are waiting for node {node} to compare logs after a crash. Start it; after dlog.election.wait.ms, {enough} is enough"
         )
     };
-    counts.into_iter().map(describe).collect()
+    let mut messages: Vec<_> = counts.into_iter().map(describe).collect();
+    if without_majority > 0 {
+        messages.push(format!(
+            "{without_majority} partition(s) cannot elect a leader, because most of their in-sync replicas are down or have lost their logs. Start their nodes, or see docs/RUNBOOKS.md#offline-partitions"
+        ));
+    }
+    messages
 }
 
 /// The votes of this node.

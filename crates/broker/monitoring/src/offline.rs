@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker_cluster::status::{Status, missing_replicas};
-use dlog_broker_cluster::{PeerAnswer, PeerRequest, voting};
+use dlog_broker_cluster::{PeerAnswer, PeerRequest, commit_status, voting};
 use dlog_broker_context::BrokerState;
 use dlog_broker_hosting::repair;
 
@@ -85,6 +85,7 @@ pub async fn full_status(state: &Arc<BrokerState>) -> Status {
     offline.conditions = reports.collect();
     offline.missing_replicas = missing_replicas(&state.image());
     offline.waiting_elections = voting::describe_waits(&state.image());
+    offline.commit_rules = commit_status::describe(&state.image());
     offline.tolerated_failures = status.offline.tolerated_failures.clone();
     let of_cluster = warnings::of_cluster(state);
     offline.configuration_warnings.splice(..0, of_cluster);

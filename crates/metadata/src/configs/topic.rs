@@ -105,8 +105,8 @@ pub(crate) const COMMIT: ConfigDef = setting(
     OneOf(&["all", "quorum"]),
     Some("dlog.commit"),
     "Replicas that must sync a record before it is committed: `all` in-sync replicas, or a `quorum`, which is a majority of them \
-     and at least min.insync.replicas. Topics that acknowledge records before syncing them always use `all`. Clusters \
-     that were created before 0.4.0 default to `all`.",
+     and at least min.insync.replicas. Clusters that were created before 0.4.0 default to `all`. `dlog cluster status` \
+     shows the rule in effect.",
 );
 
 /// Whether the effective value of `dlog.commit` is `quorum`. `own` has the settings that were set on the topic.

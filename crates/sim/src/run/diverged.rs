@@ -25,6 +25,9 @@ const STEP_MS: u64 = 3_000;
 /// Time in which a deletion or a flush reaches all running replicas, in ms.
 const SETTLE_MS: u64 = 100;
 
+/// Least time for which a metadata response waits for an election, in ms.
+const MIN_METADATA_WAIT_MS: u64 = 900;
+
 impl World {
     /// See the module's documentation.
     pub(super) fn outlast_diverged_member(&mut self) -> Result<()> {
@@ -37,6 +40,7 @@ impl World {
         let controller = others.iter().copied().find(|it| self.is_controller(*it));
 
         let client = self.connect_to(leader)?;
+        let observer = controller.map(|it| self.connect_to(it)).transpose()?;
         for node in &others {
             self.impose(Fault::Cut(Cut::Link(leader.at + 1), FOREVER_MS), *node);
         }
@@ -52,6 +56,9 @@ impl World {
             self.end_fault_of(*node)?;
         }
 
+        if let Some(client) = observer {
+            self.expect_metadata_to_await_election(client, key)?;
+        }
         self.step_until(|world| world.leader_of(key).is_some())?;
         if let Some(successor) = self.leader_of(key) {
             ensure!(
@@ -88,6 +95,24 @@ impl World {
         Ok(key)
     }
 
+    /// A client that is told of no leader backs off for longer than the election takes. The response must therefore wait.
+    fn expect_metadata_to_await_election(
+        &mut self,
+        client: Client,
+        key: PartitionKey,
+    ) -> Result<()> {
+        self.step_until(|world| world.leader_in_metadata(key).is_none())?;
+        let begun_ms = self.now_ms();
+        let request = async move { client.refresh(DIVERGED, false).await };
+        let topic = self.call("requesting metadata", request)?;
+        ensure!(
+            topic.is_ok_and(|it| it.partitions[0].leader >= 0)
+                || self.now_ms() - begun_ms >= MIN_METADATA_WAIT_MS,
+            "a metadata response does not wait for the election of a quorum"
+        );
+        Ok(())
+    }
+
     /// Commits one record and kills its leader. In half of the runs, a client first tries to delete all records.
     fn commit_and_stop(&mut self, leader: Node, key: PartitionKey) -> Result<()> {
         let client = self.connect_to(leader)?;
@@ -120,10 +145,17 @@ impl World {
         self.call("connecting", tiered::connect(shared, DIVERGED))
     }
 
+    fn leader_in_metadata(&self, (topic, index): PartitionKey) -> Option<i32> {
+        self.watch
+            .newest()?
+            .topic_by_id(topic)?
+            .partition(index)?
+            .leader
+    }
+
     /// The running node that leads in the newest metadata, once it knows that.
     fn leader_of(&self, key: PartitionKey) -> Option<Node> {
-        let image = self.watch.newest()?;
-        let leader = image.topic_by_id(key.0)?.partition(key.1)?.leader?;
+        let leader = self.leader_in_metadata(key)?;
         let node = self.nodes().into_iter().find(|it| it.id == leader)?;
         let replica = self.machines[node.at].server()?.partitions.by_key(key)?;
         replica.leads().then_some(node)

@@ -33,6 +33,7 @@ pub(super) async fn propose(
             () = replication.node.stopping.cancelled() => return,
             count = proposals.recv_many(&mut changes, MAX_PER_COMMAND) => if count == 0 { return },
         }
+        replication.cluster.until_elected().await;
         let changes = std::mem::take(&mut changes);
         let command = Command::ChangeIsr {
             node: replication.node.node_id(),

@@ -394,6 +394,9 @@ fn print(status: &Status) -> Result<()> {
             tolerated.voters
         )?;
     }
+    for rule in &status.offline.commit_rules {
+        write_line!(out, "{rule}")?;
+    }
     for condition in &status.offline.conditions {
         write_line!(out, "{}", condition.message)?;
     }
