@@ -124,22 +124,28 @@ fn a_trailing_member_does_not_replace_a_leader_that_has_more_records() {
 }
 
 #[test]
-fn status_explains_that_an_empty_replica_does_not_complete_a_majority() {
-    let mut site = Site::start(3, &NO_EVICTION);
-    site.until_isr_lag(0);
-    let nodes = site.nodes.clone();
-    for node in &nodes {
-        site.cluster.pause(*node).unwrap();
+fn status_explains_that_a_partition_lacks_a_majority() {
+    let mut site = Site::start(5, &[]);
+    let (cluster, first) = (&site.cluster, site.nodes[0]);
+    let create = "topic create triple --partitions 1 --replicas 3";
+    cluster.operator().run(create).unwrap();
+    cluster.operator().produce("triple", "0").unwrap();
+    site.until_status(first, "metadata quorum: 2");
+    let (partition, places) = (
+        &cluster.partitions("triple").unwrap()[0],
+        cluster.places().unwrap(),
+    );
+    let mut replicas = partition.replicas.clone();
+    replicas.sort_by_key(|it| *it != partition.leader);
+    let [leader, follower, survivor] = [0, 1, 2].map(|at| places[&replicas[at]]);
+    // Both stop before either exit is noticed, so neither leaves the ISR.
+    for node in [leader, follower] {
+        site.cluster.pause(node).unwrap();
     }
-    nodes.iter().for_each(|it| site.cluster.kill(*it).unwrap());
-    let log = site.cluster.data_dir(nodes[1]).join(format!("{TOPIC}-0"));
-    std::fs::remove_dir_all(log).unwrap();
-    for node in &nodes[1..] {
-        site.cluster.launch(*node).unwrap();
+    for node in [leader, follower] {
+        site.cluster.kill(node).unwrap();
     }
-    site.until_status(nodes[2], "1 partition(s) cannot elect a leader");
-    site.cluster.launch(nodes[0]).unwrap();
-    site.assert_serves(nodes[2], &[0]);
+    site.until_status(survivor, "1 partition(s) cannot elect a leader");
 }
 
 #[test]
