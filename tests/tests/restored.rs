@@ -228,14 +228,13 @@ fn a_cluster_restored_from_backups_of_different_times_goes_on_with_the_newest() 
     })
     .unwrap();
     assert!(!cluster.log(0).unwrap().contains("node 2 has the newest"));
-    let wrong = dir.path().join("wrong");
     for node in 0..newest {
         wait_for("a note about the newest node", || {
             let note = cluster.data_dir(node).join("newer-metadata");
             note.exists().then_some(())
         })
         .unwrap();
-        copy(cluster.data_dir(node), &wrong);
+        let wrong = back_up(&mut cluster, node, dir.path());
         let mut recover = Command::new(cluster.program());
         recover.args(["cluster", "recover", "--others-are-lost", "--data-dir"]);
         let refused = recover.arg(&wrong).output().unwrap();

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use common::nodes::Nodes;
@@ -17,6 +18,7 @@ use dlog_metadata::BrokerLife;
 use dlog_storage::disk::{SimDisk, SimFault};
 use futures_util::FutureExt as _;
 use kafka_protocol::ResponseError;
+use tempfile::TempDir;
 
 use crate::common;
 
@@ -183,6 +185,23 @@ async fn a_delayed_removal_does_not_affect_a_new_node_with_the_same_id() {
     assert!(!state.image().broker(node).unwrap().is_leaving);
 }
 
+/// Copies the directory of a running node. It repeats the copy if the node changes a file meanwhile.
+async fn snapshot(directory: &Path) -> TempDir {
+    let mut copy = None;
+    common::until("an exact copy of the directory", || {
+        let target = copy.insert(tempfile::tempdir().unwrap()).path();
+        [("cp", "-aT"), ("diff", "-rq")]
+            .iter()
+            .all(|(program, options)| {
+                let mut command = std::process::Command::new(program);
+                let command = command.arg(options).args([directory, target]);
+                command.status().unwrap().success()
+            })
+    })
+    .await;
+    copy.unwrap()
+}
+
 /// The node goes on after the copy, and its disk dies before it starts again. The controller that it meets was elected without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_from_a_nodes_last_run_is_noticed_under_a_new_controller() {
@@ -191,11 +210,7 @@ async fn a_copy_from_a_nodes_last_run_is_noticed_under_a_new_controller() {
     let state = nodes.node(restored).broker.state().clone();
     let (node, directory) = (state.node_id(), state.identity.directory_id);
     let before = state.image().broker(node).unwrap().clone();
-    let copy = tempfile::tempdir().unwrap();
-    let folder = nodes.node(restored).dir.path().join(".");
-    let mut cp = std::process::Command::new("cp");
-    cp.arg("-a").arg(&folder).arg(copy.path());
-    assert!(cp.status().unwrap().success());
+    let copy = snapshot(nodes.node(restored).dir.path()).await;
     state.cluster.controller.resign().await;
     drop(state);
     nodes
