@@ -94,6 +94,8 @@ pub struct Partition {
     pub leader: i32,
     /// Ids of the nodes that have it.
     pub replicas: Vec<i32>,
+    /// The log start offset, if it is known.
+    pub first_offset: Option<i64>,
     /// The high watermark, if it is known.
     pub next_offset: Option<i64>,
 }

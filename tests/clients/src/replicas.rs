@@ -31,6 +31,7 @@ pub struct Expected {
     log: String,
     /// Places of the nodes that have it.
     nodes: Vec<usize>,
+    log_start: i64,
     high_watermark: i64,
 }
 
@@ -57,6 +58,7 @@ pub fn expected(cluster: &Cluster) -> Result<Vec<Expected>> {
                 .collect::<Option<_>>();
             all.push(Expected {
                 nodes: nodes.with_context(|| format!("{log} is on a node that nobody knows"))?,
+                log_start: partition.first_offset.unwrap_or(0),
                 high_watermark: partition
                     .next_offset
                     .with_context(|| format!("{log} does not tell its high watermark"))?,
@@ -86,8 +88,11 @@ pub fn compare(program: &Path, cluster: &Cluster, expected: &[Expected]) -> Resu
         }
         let (mut replicas, mut start) = (Vec::new(), 0);
         for node in &partition.nodes {
-            start = start.max(compacted_end(&folder(node)).unwrap_or(0));
-            replicas.push((*node, dump(program, &folder(node))?));
+            let batches = dump(program, &folder(node))?;
+            start = start
+                .max(compacted_end(&folder(node)).unwrap_or(0))
+                .max(deleted_end(&batches, partition.log_start));
+            replicas.push((*node, batches));
         }
         let differs = difference(&replicas, start, partition.high_watermark);
         wrong.extend(differs.map(|what| format!("{}: {what}", partition.log)));
@@ -101,6 +106,13 @@ fn compacted_end(dir: &Path) -> Option<i64> {
     checkpoint
         .lines()
         .find_map(|line| line.strip_prefix("holes_before ")?.parse().ok())
+}
+
+/// The offset before which a replica has deleted its records. A follower that falls behind the log start offset deletes them
+/// earlier than the leader, which keeps whole segments.
+fn deleted_end(batches: &[Batch], log_start: i64) -> i64 {
+    let first = batches.first();
+    first.map_or(log_start, |batch| batch.base_offset.min(log_start))
 }
 
 fn dump(program: &Path, folder: &Path) -> Result<Vec<Batch>> {
@@ -184,6 +196,16 @@ mod tests {
         let replicas = [(0, log(&[1, 2, 3])), (1, log(&[1, 7, 3]).split_off(1))];
         assert_eq!(difference(&replicas, 4, 6), None);
         assert!(difference(&replicas, 2, 6).is_some());
+    }
+
+    #[test]
+    fn a_replica_may_lack_only_the_records_before_the_log_start_offset() {
+        let replicas = [(0, log(&[1, 2, 3])), (1, log(&[1, 2, 3]).split_off(2))];
+        let compare = |log_start| difference(&replicas, deleted_end(&replicas[1].1, log_start), 6);
+        assert_eq!(compare(4), None);
+        assert!(compare(2).is_some());
+        assert_eq!(deleted_end(&replicas[0].1, 4), 0);
+        assert_eq!(deleted_end(&[], 6), 6);
     }
 
     #[test]
