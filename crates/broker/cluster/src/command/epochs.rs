@@ -1,8 +1,8 @@
-//! Keeps the new epochs that a command depends on, when the rules for ranks and unverified replicas undo its other changes.
+//! Keeps the new epochs that a command depends on, when later rules undo its other changes.
 //!
-//! Ranks can give a partition to an unverified replica. That is undone with its epochs, or a repeated command would raise them
-//! forever. But two kinds of epochs are the purpose of a change:
-//! - A new leader epoch under the same leader discards the earlier reports of followers.
+//! Ranks can give a partition to an unverified replica, or to a member of a quorum that has to catch up first. That is undone with
+//! its epochs, or a repeated command would raise them forever. But two kinds of epochs are the purpose of a change:
+//! - A new leader epoch under the same leader discards the earlier reports of followers, and lets a waiting leader serve.
 //! - A new partition epoch ends the leader's wait for its proposal, and rejects delayed copies of the proposal.
 
 use std::collections::BTreeMap;

@@ -333,13 +333,16 @@ impl Plan<'_> {
                 has_lost_log: without_log == Some(node) || is_planted(Fault::ShrinkToUnverified),
             };
             let min_insync = || self.planner.min_insync(topic, planned);
-            let next = if rule.needs_votes(before) {
+            let needs_votes = rule.needs_votes(before);
+            let mut next = if needs_votes {
                 deferral.restrict(key, (before, planned), without_log, flags)
             } else {
-                let mut next = election::restrict(before, planned, min_insync, status);
-                self.epochs.apply(key, &mut next);
-                next
+                election::restrict(before, planned, min_insync, status)
             };
+            // In a quorum, a proven change has its own epochs, and an unfinished reassignment needs none yet.
+            if !needs_votes || (proven.is_none() && next.replicas == planned.replicas) {
+                self.epochs.apply(key, &mut next);
+            }
             if next != *recorded {
                 restricted.states.insert(key, next);
             }

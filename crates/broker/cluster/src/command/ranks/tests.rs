@@ -1,6 +1,9 @@
 use dlog_broker_testing::{apply, registered, serves, topic_records};
 use dlog_controller::elections::LostData;
+use dlog_metadata::commit_rules::{self, TopicRule};
 use dlog_metadata::record::VOTES_VERSION;
+use dlog_metadata::replica_flags::ReplicaFlags;
+use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::verdicts::{Sign, Stage};
 use dlog_replication::Leadership;
 use dlog_storage::disk::{SplitMix, each_seed};
@@ -10,6 +13,7 @@ use super::super::tests::carry_out;
 use super::*;
 use crate::IsrProposal;
 use crate::moves::Election;
+use crate::tiering_commands::TieringStep;
 
 const STALL: Sign = Sign::Stall { for_ms: 1000 };
 const FULL: Sign = Sign::Full { free_bytes: 0 };
@@ -243,6 +247,47 @@ fn the_reports_of_a_replaced_replica_expire_when_a_degraded_leader_must_stay() {
     world.run(&Command::ApplyVerdicts);
     world.run(&PREFERRED);
     assert_eq!(world.now(), replaced);
+}
+
+#[test]
+fn a_required_leader_epoch_begins_while_a_quorum_waits_for_its_successor() {
+    let partition = (Uuid::nil(), 0);
+    let commands = |epoch| {
+        [
+            Command::Tiering(TieringStep::Compared(vec![(partition, epoch)])),
+            Command::RaiseLeaderEpoch {
+                partition,
+                above: epoch,
+            },
+            Command::GiveUp {
+                are_offline: false,
+                node: 3,
+                partitions: vec![partition],
+            },
+        ]
+    };
+    for index in 0..commands(0).len() {
+        let mut world = World::new(&[1, 2, 3]);
+        for node in 1..=5 {
+            world.restart(node, 7, VOTES_VERSION);
+            world.settle();
+        }
+        let rule = commit_rules::record(partition.0, Some(&TopicRule::Quorum));
+        let stale = TieringChange::Stale(vec![partition]).into();
+        apply(&mut world.0, [rule, stale]);
+        world.demote(1, true);
+        let before = world.now();
+        let requests = ReplicaFlags::of(&world.0).requests(partition, &before);
+        assert_eq!((before.leader, requests.successor), (Some(1), Some(2)));
+
+        let command = &commands(before.leader_epoch)[index];
+        world.run(command);
+        let after = world.now();
+        let expected = (Some(1), before.leader_epoch + 1);
+        assert_eq!((after.leader, after.leader_epoch), expected, "{command:?}");
+        world.run(&Command::ApplyVerdicts);
+        assert_eq!(world.now(), after);
+    }
 }
 
 #[test]
