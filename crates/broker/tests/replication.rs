@@ -726,8 +726,8 @@ async fn a_partition_moves_to_another_node_and_leaves_nothing_behind() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn others_lead_when_a_disk_fails() {
+/// Writes to a leader whose disk fails, and checks what the next leader has. Returns whether the write was acknowledged.
+async fn write_while_the_leaders_disk_fails(commit_mode: &str) -> bool {
     let mut nodes = Nodes::start(3).await;
     let disk = SimDisk::new();
     let env = Env {
@@ -735,7 +735,9 @@ async fn others_lead_when_a_disk_fails() {
         ..Env::real()
     };
     nodes.grow_in(env).await;
-    create_on(&mut nodes.client(0).await, &[4, 1, 2]).await;
+    let replicas_at = [3, nodes.position(1), nodes.position(2)];
+    let configs = [("dlog.commit", commit_mode)];
+    nodes.create_on(TOPIC, &replicas_at, &configs).await;
     until_in_sync(&nodes, 3).await;
     commit(&nodes, "before").await;
     assert_eq!(replicas(&nodes).await[0], 3);
@@ -743,21 +745,27 @@ async fn others_lead_when_a_disk_fails() {
         sync_fails_after: Some(0),
         ..SimFault::default()
     });
-    assert_ne!(
-        send(&mut nodes.client(3).await, "after", -1, 30_000)
-            .await
-            .error,
-        0
-    );
+    let sent = send(&mut nodes.client(3).await, "unsynced", -1, 30_000).await;
     // It cannot write the metadata either, so it would send clients to former leaders.
     let broken = nodes.nodes[3].take().unwrap().broker;
     let closed = tokio::time::timeout(common::TEST_TIMEOUT, broken.clients_go());
     closed.await.unwrap();
     assert!(broken.failure().is_some());
     commit(&nodes, "after").await;
-    // The old leader had it, but could not acknowledge it.
+    let acknowledged = sent.error == 0;
     let found = values(&nodes, replicas(&nodes).await[0]);
-    assert_eq!(found, ["before", "after"]);
+    // Only a record that was not acknowledged may be missing.
+    if acknowledged || found != ["before", "after"] {
+        assert_eq!(found, ["before", "unsynced", "after"]);
+    }
+    acknowledged
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn others_lead_when_a_disk_fails() {
+    assert!(!write_while_the_leaders_disk_fails("all").await);
+    // Here the two followers can commit the write before the leader's sync fails.
+    write_while_the_leaders_disk_fails("quorum").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
