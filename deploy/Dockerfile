@@ -11,7 +11,7 @@
 # It needs BuildKit, which is Docker's default: only the stages that are used are built.
 ARG PROGRAM=clone
 
-FROM rust:1.95-slim-bookworm AS clone
+FROM rust:1.100-slim-bookworm AS clone
 WORKDIR /source
 COPY . .
 # `dlog --version` shows it.

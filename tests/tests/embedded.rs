@@ -46,7 +46,7 @@ fn child() {
         for writer in 0..WRITERS {
             let log = &log;
             scope.spawn(move || {
-                for n in 0_u64.. {
+                for n in 0..u64::MAX {
                     let value = format!("{life}-{writer}-{n}-{}", "x".repeat((n % 90) as usize));
                     let offset = log.append(None, Some(value.as_bytes())).unwrap();
                     // One write, so that lines of several threads do not mix.

@@ -54,7 +54,7 @@ pub fn go_and_c(root: &Path) -> Result<()> {
     ensure!(unformatted.is_empty(), "run gofmt on {unformatted}");
     run(Command::new("go").arg("vet").current_dir(&module))?;
     let mut compiler = Command::new("cc");
-    compiler.args(["-fsyntax-only", "-Wall", "-Wextra", "-Werror"]);
+    compiler.args(["-std=gnu23", "-fsyntax-only", "-Wall", "-Wextra", "-Werror"]);
     run(compiler.arg(root.join("tests/clients/src/faults/syncs.c")))
 }
 

@@ -58,7 +58,7 @@ enum Command {
     /// variant in an exhaustive type. It follows exposed types into the other crates of the workspace. An exposed third-party
     /// crate, such as kafka-protocol, must keep a compatible version and its features.
     ///
-    /// The check requires Rust 1.95. It does not see whether a future is `Send`, or the methods of a type that no module exports.
+    /// The check requires Rust 1.100. It does not see whether a future is `Send`, or the methods of a type that no module exports.
     Api(api::ApiOptions),
     /// Regenerates the reference pages, the gRPC code, the REST API description, and the Helm chart's alerts and dashboards.
     Docs(docs::DocsOptions),

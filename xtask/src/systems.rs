@@ -13,6 +13,7 @@ use dlog_test_clients::steps::{Outcome, Steps, forget_package};
 use crate::test;
 
 /// A toolchain with the standard library for macOS, and with the sources of that library for Arm. Zig compiles the C code.
+/// It is older than the workspace's `rust-version`, so its builds need `--ignore-rust-version`.
 const PACKAGES: [&str; 4] = [
     "rust=1.96.0",
     "rust-src=1.96.0",
@@ -91,7 +92,13 @@ fn check_macos(root: &Path) -> Result<Outcome> {
     cargo.env("CRATE_CC_NO_DEFAULTS", "1");
     must_pass(
         cargo
-            .args(["check", "--locked", "--target", MACOS])
+            .args([
+                "check",
+                "--locked",
+                "--ignore-rust-version",
+                "--target",
+                MACOS,
+            ])
             .args(SELECTED_ON_MACOS),
     )
 }
@@ -112,7 +119,8 @@ fn run_arm(root: &Path) -> Result<Outcome> {
     );
     // conda-forge has no standard library of this version for Arm, so cargo builds it.
     cargo.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std");
-    must_pass(cargo.args(["build", "--locked", "--package", "dlog", "--target", ARM]))?;
+    cargo.args(["build", "--locked", "--ignore-rust-version"]);
+    must_pass(cargo.args(["--package", "dlog", "--target", ARM]))?;
     let mut smoke = Command::new(root.join(".ci/smoke"));
     smoke.args(["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"]);
     must_pass(smoke.arg(folder(root).join(ARM).join("debug/dlog")))

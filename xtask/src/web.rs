@@ -49,7 +49,7 @@ pub fn npm(root: &Path, arguments: &[&str], environment: &[(&str, PathBuf)]) -> 
             .current_dir(&web);
         let status = npm
             .status()
-            .context("cannot run npm; the page needs Node.js 20.19 or newer")?;
+            .context("cannot run npm; the page needs Node.js 26 or newer")?;
         ensure!(status.success(), "npm {} failed", arguments.join(" "));
         Ok(())
     };

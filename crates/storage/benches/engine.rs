@@ -277,11 +277,11 @@ fn compaction(dir: &Path, sizes: &Sizes, codec: Compression) {
                 number.wrapping_mul(7_919) % keys
             };
             let mut value = [b'x'; 1024];
-            for chunk in value[..512].chunks_exact_mut(8) {
+            for chunk in value[..512].as_chunks_mut().0 {
                 random = random
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1);
-                chunk.copy_from_slice(&(random >> 8).to_be_bytes());
+                *chunk = (random >> 8).to_be_bytes();
             }
             let key = format!("key-{key:012}");
             builder

@@ -97,8 +97,8 @@ fn encode(end: i64, segment: &SealedSegment) -> [u8; ENTRY_BYTES] {
         times.first_ms,
     ];
     let mut bytes = [0; ENTRY_BYTES];
-    for (field, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        field.copy_from_slice(&number.to_be_bytes());
+    for (field, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *field = number.to_be_bytes();
     }
     bytes[48] = match segment.format {
         Format::V1 => 1,

@@ -218,7 +218,7 @@ mod tests {
         for bad in [log(&[1, 7, 3]), epoch, hole] {
             for replicas in [
                 [(0, good.clone()), (1, bad.clone())],
-                [(0, bad.clone()), (1, good.clone())],
+                [(0, bad), (1, good.clone())],
             ] {
                 let found = difference(&replicas, 0, 6).unwrap();
                 assert!(found.starts_with("node 0 has"), "{found}");

@@ -1,12 +1,12 @@
 //! The items of the workspace's crates, from rustdoc's JSON, with the references between crates resolved.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use public_api::tokens::Token;
-use rustdoc_types::{Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, ItemKind};
+use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, ItemKind};
 
 use crate::docs::read;
 
@@ -139,10 +139,8 @@ impl Index {
 impl Documented {
     fn load(file: &Path) -> Result<Self> {
         let json: Crate = serde_json::from_str(&read(file)?).with_context(|| {
-            format!(
-                "expected format {FORMAT_VERSION} of Rust {}",
-                env!("CARGO_PKG_RUST_VERSION")
-            )
+            let version = env!("CARGO_PKG_RUST_VERSION");
+            format!("expected the JSON format of rustdoc {version}")
         })?;
         let own = json.paths.iter().filter(|(_, it)| it.crate_id == 0);
         Ok(Self {
@@ -162,8 +160,16 @@ impl Documented {
 fn declarations(json: &Crate) -> Result<HashMap<Id, String>> {
     let is_blanket =
         |item: &Item| matches!(&item.inner, ItemEnum::Impl(it) if it.blanket_impl.is_some());
+    // A method has a path too if the documentation links to it.
+    let members = json.index.values().flat_map(|item| match &item.inner {
+        ItemEnum::Impl(it) => it.items.as_slice(),
+        ItemEnum::Trait(it) => it.items.as_slice(),
+        _ => &[],
+    });
+    let members: HashSet<_> = members.collect();
     let is_in_module = |item: &&Item| match item.inner {
         ItemEnum::Module(_) | ItemEnum::Variant(_) => false,
+        _ if members.contains(&item.id) => false,
         _ => item.crate_id == 0 && json.paths.contains_key(&item.id),
     };
     let mut flat = json.clone();
@@ -188,15 +194,22 @@ fn declarations(json: &Crate) -> Result<HashMap<Id, String>> {
 }
 
 /// A declaration without the modules in its paths, so that a type can move. Types of other projects keep the name of their crate.
+///
+/// The released listings were written with Rust 1.95. There, all of `io` was in `std`, and `Infallible` was not an alias of `!`.
 fn declaration(tokens: &[&Token]) -> String {
     let (mut text, mut rest, mut is_in_path) = (String::new(), tokens, false);
     while let [token, after @ ..] = rest {
         let word = token.text();
         let is_prefix = matches!(token, Token::Identifier(_) | Token::Type(_))
             && after.first().is_some_and(|next| next.text() == "::");
-        if !is_prefix {
+        let is_in_core = !is_in_path && ["core", "alloc"].contains(&word);
+        if matches!(token, Token::Primitive(_)) && word == "never" {
+            text += "Infallible";
+        } else if !is_prefix {
             text += word;
-        } else if !(is_in_path || word.starts_with("dlog_") || ["core", "alloc"].contains(&word)) {
+        } else if is_in_core && after.get(1).is_some_and(|module| module.text() == "io") {
+            text += "std::";
+        } else if !(is_in_path || is_in_core || word.starts_with("dlog_")) {
             text.extend([word, "::"]);
         }
         is_in_path = is_prefix;

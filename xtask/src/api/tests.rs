@@ -45,6 +45,7 @@ pub struct S { pub a: u8, b: u8 } => pub struct S { pub a: u8, pub c: u8 }
 pub struct S { pub a: u8, pub b: u8 } => #[derive(Clone)] pub struct S { pub b: u8, pub a: u8 }
 pub struct S(std::rc::Rc<u8>); => pub struct S { a: u8 }
 pub trait T {} => pub trait T { fn f(&self) {} }
+pub struct S<A>(A); impl<A> S<A> { pub fn f() {} } => #[doc = \"[`S::f`]\"] pub struct S<A>(A); impl<A> S<A> { pub fn f() {} }
 pub mod m { pub struct S; impl S { pub fn f(a: S) {} } } => pub struct S; impl S { pub fn f(a: S) {} } pub mod m { pub use super::S; }";
 
 /// As [`BREAKING`], in a crate whose type `S` the library exposes.

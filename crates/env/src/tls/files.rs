@@ -441,8 +441,8 @@ impl Pem {
 /// Converts UTF-16, in which some editors save, and removes the byte-order mark of UTF-8.
 fn as_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
     let decode = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2);
-        let units: Vec<u16> = units.map(|pair| unit([pair[0], pair[1]])).collect();
+        let (pairs, _) = bytes[2..].as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
         String::from_utf16_lossy(&units).into_bytes()
     };
     match bytes.as_slice() {

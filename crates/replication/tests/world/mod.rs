@@ -579,7 +579,7 @@ impl World {
         me.registration += 1;
         me.image = newest;
         me.epoch = me.log.last().map_or(0, |(epoch, _)| *epoch);
-        me.registered_in = Some(now.leader_epoch).filter(|_| renews);
+        me.registered_in = renews.then_some(now.leader_epoch);
         if !renews && lost == Lost::Nothing {
             next = now.clone();
         }

@@ -23,7 +23,7 @@ impl SyncDelays {
         let (source, launcher) = (directory.join("syncs.c"), directory.join("syncs"));
         fs::write(&source, include_str!("syncs.c"))?;
         let mut compiler = Command::new("cc");
-        compiler.args(["-O2", "-pthread", "-Wall", "-Werror", "-o"]);
+        compiler.args(["-std=gnu23", "-O2", "-pthread", "-Wall", "-Werror", "-o"]);
         must(compiler.arg(&launcher).arg(&source))?;
         let program = directory.join("server");
         let command = format!(

@@ -22,7 +22,7 @@ impl Flushes {
         let (source, library) = (folder.join("flushes.c"), folder.join("flushes.so"));
         fs::write(&source, include_str!("flushes.c"))?;
         let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
+        compiler.args(["-std=gnu23", "-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
         must(compiler.arg(&library).arg(&source))?;
         let (orders, program) = (folder.join("flushes"), folder.join("dlog"));
         let command = format!(

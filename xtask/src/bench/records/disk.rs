@@ -146,7 +146,15 @@ impl Throttle {
         fs::write(&source, include_str!("slow_syncs.c"))?;
         let mut compiler = Command::new("cc");
         compiler.arg(format!("-DSYNC_NS={}", SLOW_SYNC.as_nanos()));
-        compiler.args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"]);
+        compiler.args([
+            "-std=gnu23",
+            "-shared",
+            "-fPIC",
+            "-O2",
+            "-Wall",
+            "-Werror",
+            "-o",
+        ]);
         must(compiler.arg(&library).arg(&source))?;
         Ok(Self {
             control_group,

@@ -154,10 +154,8 @@ pub fn librdkafka_produce(bootstrap: &str, topic: &str, time: Duration) -> Resul
     const LINES_PER_WRITE: usize = 50;
     let value = "v".repeat(RECORD_BYTES);
     let lines: Vec<_> = (0..KEYS).map(|key| format!("{key}:{value}\n")).collect();
-    let writes: Vec<_> = lines
-        .chunks_exact(LINES_PER_WRITE)
-        .map(<[_]>::concat)
-        .collect();
+    let (chunks, _) = lines.as_chunks::<LINES_PER_WRITE>();
+    let writes: Vec<_> = chunks.iter().map(|it| it.concat()).collect();
     let mut kcat = Command::new("kcat");
     kcat.args(["-P", "-K", ":", "-b", bootstrap, "-t", topic]);
     let mut kcat = Guarded(

@@ -126,7 +126,7 @@ async fn keep_locked(lock: &RecordLock, name: &str) -> Infallible {
             connection::note(&format!(
                 "cannot renew the lock: {error}; the job continues, but another worker may get {name}"
             ));
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

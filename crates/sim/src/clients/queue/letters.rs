@@ -135,7 +135,7 @@ impl Queue {
         let Some(original) = known.entries.get(&at.1).map(|it| &it.record) else {
             return;
         };
-        let expected = Some(original).filter(|_| self.settings.copies);
+        let expected = self.settings.copies.then_some(original);
         let content = |it: &Record| (it.key.clone(), it.value.clone());
         assert_eq!(
             content(letter),

@@ -60,7 +60,7 @@ impl Durability {
         let queue = |from_ms| (from_ms <= now_ms).then_some(u64::MAX);
         if link
             .enrolls_from_ms
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, queue)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, queue)
             .is_ok()
         {
             context.submit(Work::Enroll);

@@ -423,7 +423,10 @@ mod tests {
     fn nothing_is_overwritten_and_secrets_are_private() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        run(&arguments(dir, &["n1=a,10.0.0.1", "n2=b"], false)).unwrap();
+        assert_eq!(
+            run(&arguments(dir, &["n1=a,10.0.0.1", "n2=b"], false)).unwrap(),
+            ExitCode::SUCCESS
+        );
         let read = |name: &str| fs::read(dir.join(name)).unwrap();
         for name in [
             "ca.key",
@@ -440,13 +443,16 @@ mod tests {
 
         let error = run(&arguments(dir, &["n2=c", "n3=d"], false)).unwrap_err();
         assert!(error.to_string().contains("n2 exists already"), "{error}");
-        run(&arguments(dir, &["n3=d"], false)).unwrap();
+        assert_eq!(
+            run(&arguments(dir, &["n3=d"], false)).unwrap(),
+            ExitCode::SUCCESS
+        );
         assert!(!dir.join("n3/admin").exists());
         let added = String::from_utf8(read("n3/dlog.toml")).unwrap();
         assert!(added.contains(r#""join" = "a:9093,b:9093""#), "{added}");
         let key = dir.join("n1/tls.key");
         fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
-        run(&arguments(dir, &[], true)).unwrap();
+        assert_eq!(run(&arguments(dir, &[], true)).unwrap(), ExitCode::SUCCESS);
         assert_eq!(fs::metadata(key).unwrap().mode() & 0o777, 0o640);
         let new = Certificates::read(&dir.join("n1")).unwrap();
         assert!(new.names() == old.names() && new.identity != old.identity);
@@ -468,7 +474,10 @@ mod tests {
     #[tokio::test]
     async fn the_files_of_clients_fit_those_of_the_server() {
         let dir = tempfile::tempdir().unwrap();
-        run(&arguments(dir.path(), &[], false)).unwrap();
+        assert_eq!(
+            run(&arguments(dir.path(), &[], false)).unwrap(),
+            ExitCode::SUCCESS
+        );
         let certificates = Certificates::read(&dir.path().join("node")).unwrap();
         let server = TlsServer::new(&certificates, ClientAuth::None).unwrap();
         let admin = fs::read_to_string(dir.path().join("node/admin")).unwrap();
