@@ -56,7 +56,7 @@ test("a search delivers each record once while its leaders change", async () => 
   const { partitions } = await api<TopicDetails>(cluster.node(1), "topics/orders");
   const leader = partitions.find((it) => it.leader !== 1)?.leader;
   expect(leader).toBeDefined();
-  for (let cursor: string | null | undefined; cursor !== null; ) {
+  for (let cursor: string | null | undefined; cursor !== null;) {
     const answer: RecordAnswer = await api(cluster.node(1), "topics/orders/records/query", { cursor, limit: 100 });
     found.push(...answer.records.map((it) => `${it.partition}/${it.offset}`));
     if (found.length >= 300) await cluster.node(leader ?? 0).kill();

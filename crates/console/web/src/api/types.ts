@@ -138,7 +138,9 @@ export type TopicChange =
     };
 export type TopicOrder = "name" | "partitions" | "traffic" | "size" | "problems";
 
-export interface Api {}
+export interface Api {
+  [k: string]: unknown;
+}
 export interface Acl {
   host: string;
   name: string;

@@ -49,7 +49,7 @@ function aclText({ permission, principal, operation, resource_type, pattern_type
 }
 
 async function exists(acl: Acl): Promise<boolean> {
-  for (let after: number | null | undefined = 0; after != null; ) {
+  for (let after: number | null | undefined = 0; after != null;) {
     const { acls, page }: AclList = await read<AclList>("acls", { query: { filter: acl.principal, after } });
     if (acls.some((it) => aclKey(it) === aclKey(acl))) return true;
     after = page.next;
