@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 && rustup default 1.95
+      - run: rustup toolchain install 1.100 && rustup default 1.100
       - run: cargo build --locked
       - run: .ci/smoke target/debug/dlog
       - run: cargo test --locked --package dlog-disk --lib system

@@ -27,7 +27,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 && rustup default 1.95
+      - run: rustup toolchain install 1.100 && rustup default 1.100
       - uses: actions/download-artifact@v4
         with:
           name: ubuntu-22.04-arm

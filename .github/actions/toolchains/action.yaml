@@ -3,7 +3,7 @@ description: Installs the toolchains of the program and of the clients in its te
 runs:
   using: composite
   steps:
-    - run: rustup toolchain install 1.95 --component rustfmt,clippy && rustup default 1.95
+    - run: rustup toolchain install 1.100 --component rustfmt,clippy && rustup default 1.100
       shell: bash
     - uses: actions/setup-go@v6
       with:
@@ -12,10 +12,10 @@ runs:
     - uses: actions/setup-java@v5
       with:
         distribution: temurin
-        java-version: "17"
+        java-version: "25"
     - uses: actions/setup-node@v5
       with:
-        node-version: "20"
+        node-version: "26"
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.11"
+        python-version: "3.15"

@@ -1,12 +1,12 @@
 module distributedlog.dev/nats
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/nats-io/nats-server/v2
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	golang.org/x/sys v0.50.0
+	golang.org/x/sys v0.51.0
 )
 
 require (

@@ -17,7 +17,7 @@ def encoded(name, column):
 
 
 def lines(table, first):
-    columns = map(encoded, table.column_names, table.columns)
+    columns = map(encoded, table.column_names, table.columns, strict=True)
     for number, row in enumerate(zip(*columns), first):
         fields = ",".join(row)
         yield f"{number}\t{{{fields}}}\n"
