@@ -29,9 +29,9 @@ pub fn binary() -> Result<PathBuf> {
     }
     let test = std::env::current_exe()?;
     let profile = test
-        .parent()
-        .and_then(Path::parent)
-        .context("a test runs in target/PROFILE/deps")?;
+        .ancestors()
+        .nth(5)
+        .context("a test runs in target/PROFILE/build/PACKAGE/HASH/out")?;
     let target = profile
         .parent()
         .context("a profile's folder is in the target folder")?;
