@@ -231,6 +231,26 @@ async fn a_copy_from_a_nodes_last_run_is_noticed_under_a_new_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_a_node_that_was_rejoining_is_detected_as_outdated() {
+    let mut nodes = Nodes::start(3).await;
+    let at = (controller(&nodes, None).await + 1) % 3;
+    let directory_id = |nodes: &Nodes| nodes.node(at).broker.state().identity.directory_id;
+    let before = directory_id(&nodes);
+    let backup = snapshot(nodes.node(at).dir.path()).await;
+    let current = nodes.kill(at);
+    // Between its admission and its registration, a rejoining node has its identity in both files.
+    for directory in [&backup, &current] {
+        let data = nodes.config(at, directory.path()).data_dir;
+        std::fs::copy(data.join("meta.properties"), data.join("rejoin.properties")).unwrap();
+    }
+    nodes.revive(at, current).await;
+    assert_eq!(directory_id(&nodes), before, "this directory is current");
+    drop(nodes.kill(at));
+    nodes.revive(at, backup).await;
+    assert_ne!(directory_id(&nodes), before, "it joins again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn others_wait_for_the_next_controller_when_its_disk_fails() {
     let on = |disk: &SimDisk| Env {
         disk: Arc::new(disk.clone()),

@@ -243,12 +243,8 @@ impl Returning<'_> {
                 self.begin(identity, is_only_reason.then(|| damage.clone()))
                     .await?
             }
-            (Some(_), None) => {
-                return Ok(Returned::Unchanged {
-                    has_controller: false,
-                });
-            }
-            (None, None) => {
+            // An admitted identity is compared too: a backup can date from before its registration.
+            (_, None) => {
                 let (verdict, has_controller) = starting.compare().await;
                 let outdated = match verdict {
                     Verdict::Current => return Ok(Returned::Unchanged { has_controller }),
