@@ -138,11 +138,15 @@ impl World {
         self.let_clients_write()?;
         let faulty = self.draw_node(None)?;
         let moves = self.begin_moves()?;
+        let mut is_damage_unread = false;
         match self.random.below(23) {
             0..=5 if is_cluster => self.damage_stopped_node(faulty)?,
             6..=10 if is_cluster => self.lose_newest_records(faulty)?,
             11 if is_cluster => self.lose_newest_metadata(faulty)?,
-            12 if is_cluster => self.damage_files(faulty)?,
+            12 if is_cluster => {
+                self.damage_files(faulty)?;
+                is_damage_unread = true;
+            }
             13 if is_cluster => self.ignore_syncs(faulty)?,
             14 if is_cluster => self.damage_each_replica()?,
             15 if is_cluster => self.lose_power_after_metadata_truncation()?,
@@ -163,6 +167,13 @@ impl World {
         load.end();
         self.heal()?;
         self.wait_for_equal_replicas(HEAL_TIMEOUT_MS, "the repair")?;
+        if is_damage_unread {
+            // Only a start reads the metadata log again, and later phases assume that no disk is damaged.
+            self.kill(&[faulty]);
+            self.cure()?;
+            self.heal()?;
+            self.wait_for_equal_replicas(HEAL_TIMEOUT_MS, "the repair after a restart")?;
+        }
         self.machines
             .iter_mut()
             .for_each(|it| it.is_damaged = false);
