@@ -80,7 +80,9 @@ class Worker:
         os._exit(BROKEN)
 
     def noticed(self, error):
-        if error.fatal() or error.code() == KafkaError._FATAL:
+        # After this error, librdkafka never fetches the assigned partitions (librdkafka#5586).
+        is_stalled = error.str().startswith("Failed to fetch committed offset")
+        if error.fatal() or error.code() == KafkaError._FATAL or is_stalled:
             self.fatal = error
 
     def settings(self, extra, quick=None):
@@ -230,6 +232,7 @@ class Batches:
             if message.error() is None:
                 self.messages.append(message)
             else:
+                print(f"consumer error: {message.error()}", file=sys.stderr, flush=True)
                 self.worker.noticed(message.error())
             if len(self.messages) == MOST_POLLED:
                 break
