@@ -35,6 +35,8 @@ pub const LIBRARIES: [Library; 2] = [Library::Java, Library::Confluent];
 /// How long a client may need to continue after the last failure. librdkafka may hang after all nodes were down. Its worker ends
 /// itself after 75 s, and the next instance waits until the group has removed the previous one.
 const RECOVERY_BOUND: Duration = Duration::from_secs(240);
+/// The output names the clients that need longer than this to continue.
+const NOTABLE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Results of a run.
 #[derive(Debug, Default)]
@@ -236,15 +238,18 @@ impl Run<'_> {
         loop {
             self.attend()?;
             let mut still = Vec::new();
-            for place in idle {
+            for &place in &idle {
                 if !self.clients.has_done(place, since)? {
                     still.push(place);
                 }
             }
-            idle = still;
-            if idle.is_empty() {
+            if still.is_empty() {
+                if begun.elapsed() > NOTABLE_PAUSE {
+                    println!("  the last to continue: {}", self.clients.names(&idle));
+                }
                 return Ok(begun.elapsed());
             }
+            idle = still;
             if begun.elapsed() > RECOVERY_BOUND {
                 let names = self.clients.names(&idle);
                 bail!("after {RECOVERY_BOUND:?} without failures there is no progress of {names}");

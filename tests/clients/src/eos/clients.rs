@@ -80,6 +80,8 @@ struct Client {
 struct Instance {
     process: u32,
     child: Child,
+    /// The file with its standard error.
+    log: PathBuf,
 }
 
 /// Settings of all clients.
@@ -241,7 +243,11 @@ impl<'a> Clients<'a> {
             .args(&setting.given);
         let log = setting.folder.join(format!("{process}-{name}-{id}.err"));
         let child = spawn(&mut command, &log)?;
-        Ok(Instance { process, child })
+        Ok(Instance {
+            process,
+            child,
+            log,
+        })
     }
 
     /// Restarts clients that ended after an error. Fails when one ended in another way.
@@ -262,6 +268,9 @@ impl<'a> Clients<'a> {
                     "{name} ended by itself ({status}), see {}",
                     self.setting.folder.display()
                 );
+                let log = fs::read(&client.running.log)?;
+                let log = String::from_utf8_lossy(&log);
+                println!("  {name} restarts after an error: {}", last_error(&log));
                 self.restarts += 1;
                 ensure!(
                     self.restarts < MAX_RESTARTS,
@@ -448,6 +457,12 @@ impl Drop for Clients<'_> {
             let _ = client.running.child.wait();
         }
     }
+}
+
+/// The last line of a worker's log that is neither an indented frame of a stack trace nor a log message of librdkafka.
+fn last_error(log: &str) -> &str {
+    let is_message = |line: &&str| !line.is_empty() && !line.starts_with([' ', '\t', '%']);
+    log.lines().rfind(is_message).unwrap_or("its log is empty")
 }
 
 /// Starts a process whose errors go to a file.
