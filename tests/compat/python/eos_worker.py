@@ -46,6 +46,13 @@ FENCING = {
     KafkaError.INVALID_PRODUCER_EPOCH,
     KafkaError.FENCED_INSTANCE_ID,
 }
+# The protocol defines these errors as retriable, but `Consumer.committed` does not mark them so.
+COORDINATOR_CHANGED = {
+    KafkaError.NOT_COORDINATOR,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+}
+RETRY_BACKOFF_S = 0.1
 
 
 class Worker:
@@ -193,8 +200,10 @@ def patient(call, patience_s=60):
         try:
             return call()
         except KafkaException as failure:
-            if not failure.args[0].retriable() or time.monotonic() > end:
+            error = failure.args[0]
+            if not (error.retriable() or error.code() in COORDINATOR_CHANGED) or time.monotonic() > end:
                 raise
+            time.sleep(RETRY_BACKOFF_S)
 
 
 class Batches:
