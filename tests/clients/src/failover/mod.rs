@@ -61,6 +61,8 @@ pub struct FailoverOptions {
 }
 
 const NODES: usize = 3;
+/// Partitions of the topic, except with `--commits`.
+const PARTITIONS: usize = 6;
 /// Prefix of all names. Each run has its own cluster.
 const PREFIX: &str = "failover";
 const TOPIC: &str = "failover-in";
@@ -165,7 +167,7 @@ fn rounds(
     if options.idle_partitions > 0 {
         idle::add(&mut cluster, options.idle_partitions)?;
     }
-    cluster.create_topic(TOPIC, NODES)?;
+    cluster.create_topic(TOPIC, PARTITIONS)?;
     let clients = Clients::new(Setting {
         programs,
         bootstrap: cluster.bootstrap(),

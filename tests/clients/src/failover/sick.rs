@@ -14,13 +14,12 @@ use clap::{Args, ValueEnum};
 use super::brokers::{Brokers, System};
 use super::measure::{Tail, let_pass};
 use super::producers::Producers;
-use super::{NODES, given_or};
+use super::{NODES, PARTITIONS, given_or};
 use crate::eos::programs::Programs;
 use crate::faults::{self, Fault, Medium};
 use crate::network::on_own_thread;
 use crate::retry;
 
-const PARTITIONS: usize = 6;
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Time before the fault in which the healthy latency is measured.
 const HEALTHY: Duration = Duration::from_secs(6);
