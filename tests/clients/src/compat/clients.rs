@@ -185,8 +185,11 @@ fn tools(root: &Path, line: ReleaseLine) -> Result<Prepared> {
     })
 }
 
-/// A virtual environment with the packages of requirements.txt.
-pub(crate) fn environment(root: &Path) -> Result<PathBuf> {
+/// A virtual environment with the packages of requirements.txt. Returns its interpreter.
+///
+/// # Errors
+/// When the installation fails.
+pub fn environment(root: &Path) -> Result<PathBuf> {
     let requirements = [root.join("tests/compat/python/requirements.txt")];
     crate::python::environment(&root.join("target/compat/venv"), &requirements)
 }

@@ -25,13 +25,14 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * The producers and consumer groups of the load {@code production} of {@code cargo xtask bench}.
+ * The producers and consumer groups of the loads {@code production} and {@code everyday-java} of {@code cargo xtask bench}.
  *
  * <p>Reads commands from the standard input, with tabs between their words, and answers each with one line. Any error ends the
  * program.
  *
  * <pre>
- * open BOOTSTRAP TOPIC LOGIN_FILE
+ * production BOOTSTRAP TOPIC LOGIN_FILE
+ * everyday BOOTSTRAP TOPIC           (default settings)
  * run RECORDS_PER_SECOND SECONDS     (a rate of 0 has no limit)
  * close
  * </pre>
@@ -58,7 +59,8 @@ final class ProductionClients {
             String[] words = line.split("\t");
             String answer = "done";
             switch (words[0]) {
-                case "open" -> clients = new ProductionClients(words[1], words[2], Path.of(words[3]));
+                case "production" -> clients = new ProductionClients(words[1], words[2], load(Path.of(words[3])), "lz4");
+                case "everyday" -> clients = new ProductionClients(words[1], words[2], new Properties(), "none");
                 case "run" -> answer = clients.run(Integer.parseInt(words[1]), Integer.parseInt(words[2]));
                 case "close" -> clients.close();
                 default -> throw new IllegalArgumentException("unknown command: " + line);
@@ -68,20 +70,24 @@ final class ProductionClients {
         System.exit(0);
     }
 
-    /** Starts the clients, and waits until each group is at the end of the topic. */
-    private ProductionClients(String bootstrap, String topic, Path login) throws IOException {
-        this.topic = topic;
+    private static Properties load(Path path) throws IOException {
         Properties settings = new Properties();
-        try (var file = Files.newBufferedReader(login)) {
+        try (var file = Files.newBufferedReader(path)) {
             settings.load(file);
         }
+        return settings;
+    }
+
+    /** Starts the clients, and waits until each group is at the end of the topic. */
+    private ProductionClients(String bootstrap, String topic, Properties settings, String compression) {
+        this.topic = topic;
         settings.put("bootstrap.servers", bootstrap);
         for (int index = 0; index < GROUPS; index++) {
             groups.add(new Group((Properties) settings.clone(), topic));
         }
         groups.forEach(Group::start);
         settings.put("enable.idempotence", "true");
-        settings.put("compression.type", "lz4");
+        settings.put("compression.type", compression);
         for (int index = 0; index < PRODUCERS; index++) {
             producers.add(new KafkaProducer<>(settings, new StringSerializer(), new ByteArraySerializer()));
         }

@@ -114,7 +114,7 @@ impl Requests {
     }
 }
 
-/// A producer of another project.
+/// A client library of another project.
 #[derive(Clone, Copy, Debug)]
 pub enum Library {
     Java,
@@ -124,6 +124,12 @@ pub enum Library {
 /// The clients of a load.
 #[derive(Clone, Copy, Debug)]
 pub enum Work {
+    /// Producers at [`EVERYDAY_RATE`], and two consumer groups.
+    Everyday(Library),
+    /// The clients of [`Self::Everyday`] with librdkafka, while they send no records.
+    Idle,
+    /// librdkafka sends one record at a time. Its consumer, which uses no fetch session, reads the first `assigned` partitions.
+    Sequential { assigned: u32 },
     /// Java's producers and two consumer groups, at the rate of `--production-rate` or at the highest one.
     Production { is_paced: bool },
     /// `dlog bench produce`.
@@ -148,11 +154,30 @@ impl Work {
     /// The figures that the tables show.
     pub fn measures(self) -> &'static [Measure] {
         use Measure::{
-            CpuPerGib, CpuPercent, DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib,
-            LogGib, MbPerS, MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent,
-            ReaderMbPerS, RecordsPerS, RecoveryMs, StartUpMs, SyncedMbPerS,
+            ContextSwitchesPerRecord, CpuPerGib, CpuPercent, CpuUsPerRecord, DiskBurstMb,
+            DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib, LogGib, MbPerS,
+            MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS, RecordsPerS,
+            RecoveryMs, StartUpMs, SyncedMbPerS, SystemCallsPerRecord,
         };
         match self {
+            Self::Everyday(_) => &[
+                ReachedPercent,
+                CpuPercent,
+                CpuUsPerRecord,
+                ContextSwitchesPerRecord,
+                SystemCallsPerRecord,
+                MemoryMib,
+                P50Ms,
+                P99Ms,
+            ],
+            Self::Sequential { .. } => &[
+                RecordsPerS,
+                CpuUsPerRecord,
+                ContextSwitchesPerRecord,
+                SystemCallsPerRecord,
+                P50Ms,
+                P99Ms,
+            ],
             Self::Production { is_paced: true } => &[
                 RecordsPerS,
                 ReachedPercent,
@@ -191,8 +216,9 @@ impl Work {
                 PlainP99Ms,
                 DiskRequestsPerS,
                 DiskMbPerMb,
+                DiskBurstMb,
             ],
-            Self::Follow { .. } => &[CpuPercent],
+            Self::Idle | Self::Follow { .. } => &[CpuPercent],
             Self::Fetch { .. } => &[MbPerS, CpuPerGib],
             Self::CatchUp => &[ReachedPercent, P99Ms, ReaderMbPerS],
             Self::Restart => &[StartUpMs, IdleMemoryMib, LogGib, RecoveryMs],
@@ -202,7 +228,17 @@ impl Work {
     pub fn has_java_client(self) -> bool {
         matches!(
             self,
-            Self::Production { .. } | Self::Keyed(Library::Java) | Self::Follow { .. }
+            Self::Everyday(Library::Java)
+                | Self::Production { .. }
+                | Self::Keyed(Library::Java)
+                | Self::Follow { .. }
+        )
+    }
+
+    pub fn has_python_client(self) -> bool {
+        matches!(
+            self,
+            Self::Everyday(Library::Librdkafka) | Self::Idle | Self::Sequential { .. }
         )
     }
 }
@@ -241,6 +277,9 @@ pub struct Group {
     pub title: &'static str,
     pub loads: &'static [Load],
 }
+
+/// Records a second of the everyday load.
+pub const EVERYDAY_RATE: u32 = 2000;
 
 /// A light load of wide requests: 4 MB/s.
 pub const PACED: Requests = Requests::of(20, 1).at(200);
@@ -284,7 +323,15 @@ const IDEMPOTENT: Requests = Requests {
 
 /// All loads, in their usual order. Those that are hardest on Kafka's heap come late, and the one that kills it last.
 #[rustfmt::skip]
-pub const GROUPS: [Group; 9] = [
+pub const GROUPS: [Group; 10] = [
+    Group { name: "everyday", title: "Small records from real clients", loads: &[
+        load("everyday-librdkafka", 100, Work::Everyday(Library::Librdkafka), "librdkafka, 2,000 records/s, two groups"),
+        load("everyday-java", 100, Work::Everyday(Library::Java), "Java, 2,000 records/s, two groups"),
+        load("idle", 100, Work::Idle, "two groups, no records"),
+        load("sequential", 1, Work::Sequential { assigned: 0 }, "one record at a time"),
+        load("sessionless-1", 1000, Work::Sequential { assigned: 1 }, "the same, with a consumer of its partition"),
+        load("sessionless-1000", 1000, Work::Sequential { assigned: 1000 }, "the same, with a consumer of 1,000 partitions"),
+    ] },
     PRODUCTION,
     Group { name: "shapes", title: "Shapes of requests", loads: &SHAPES },
     Group { name: "latency", title: "Latency at a fixed rate", loads: &[

@@ -11,7 +11,7 @@ use crate::bench::brokers::{Broker, Brokers};
 /// Kafka with `flush.messages=1` needs minutes for the requests that are in flight on a thousand connections.
 const TIMEOUT_SECONDS: u32 = 300;
 
-/// The output of `dlog bench --json`, and of the clients of `production`.
+/// The output of `dlog bench --json`, and of the client programs.
 #[derive(Deserialize)]
 pub struct Output {
     pub records: u64,
@@ -45,6 +45,7 @@ impl From<Output> for Traffic {
             ]);
         }
         Self {
+            records: output.records,
             bytes: output.bytes,
             figures,
         }

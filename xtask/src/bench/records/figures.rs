@@ -28,11 +28,16 @@ pub enum Measure {
     ReaderMbPerS,
     CpuPerGib,
     CpuPercent,
+    CpuUsPerRecord,
+    ContextSwitchesPerRecord,
+    SystemCallsPerRecord,
     /// The share of Java's compilers in all CPU time of the broker. The other measures leave that time out.
     CompilerPercent,
     DiskRequestsPerMb,
     DiskRequestsPerS,
     DiskMbPerMb,
+    /// The most that the disk wrote in a tenth of a second. A sync can queue behind such a burst.
+    DiskBurstMb,
     /// The most anonymous memory during the round.
     MemoryMib,
     /// Anonymous memory after the start, without topics.
@@ -58,10 +63,14 @@ impl Measure {
             Self::ReaderMbPerS => "MB/s of the reader",
             Self::CpuPerGib => "broker CPU s/GiB",
             Self::CpuPercent => "broker CPU, % of a core",
+            Self::CpuUsPerRecord => "broker CPU µs/record",
+            Self::ContextSwitchesPerRecord => "context switches/record",
+            Self::SystemCallsPerRecord => "system calls/record",
             Self::CompilerPercent => "% of the CPU time in Java's compilers",
             Self::DiskRequestsPerMb => "disk requests/MB",
             Self::DiskRequestsPerS => "disk requests/s",
             Self::DiskMbPerMb => "MB written/MB",
+            Self::DiskBurstMb => "most MB written in 0.1 s",
             Self::MemoryMib => "memory, MiB",
             Self::IdleMemoryMib => "memory when idle, MiB",
             Self::StartUpMs => "start-up, ms",

@@ -1,20 +1,23 @@
-//! Loads from the clients of other projects, with their default settings: Kafka's Java clients, and librdkafka in kcat.
+//! Loads from the clients of other projects, with their default settings: Kafka's Java clients, and librdkafka in kcat and in
+//! confluent-kafka.
 
 use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use dlog_test_clients::compat::clients;
 use dlog_test_clients::kafka::Distribution;
 use dlog_test_clients::process::{Guarded, must};
 use serde::Deserialize;
 
+use super::catalog::Library;
+use super::client_program::ClientProgram;
 use super::figures::{Figures, Measure};
 use super::meter::Traffic;
-use super::production::ProductionClients;
 
 /// Bytes of a value.
 const RECORD_BYTES: usize = 1000;
@@ -29,7 +32,7 @@ pub struct Java {
     command: Vec<OsString>,
     production_command: Vec<OsString>,
     /// Runs from its first use until a round fails.
-    production: Mutex<Option<ProductionClients>>,
+    production: Mutex<Option<ClientProgram>>,
 }
 
 impl Java {
@@ -44,10 +47,10 @@ impl Java {
         })
     }
 
-    /// Runs a round with the clients of `production`.
-    pub fn with_production(
+    /// Runs a round with the program `ProductionClients`.
+    pub fn with_program(
         &self,
-        round: impl FnOnce(&mut ProductionClients) -> Result<Figures>,
+        round: impl FnOnce(&mut ClientProgram) -> Result<Figures>,
     ) -> Result<Figures> {
         let mut running = self
             .production
@@ -57,7 +60,8 @@ impl Java {
         let mut clients = match running.take() {
             Some(clients) => clients,
             None => {
-                ProductionClients::new(Dialogue::start(Command::new(&words[0]).args(&words[1..]))?)
+                let dialogue = Dialogue::start(Command::new(&words[0]).args(&words[1..]))?;
+                ClientProgram::new(dialogue, Library::Java)
             }
         };
         let figures = round(&mut clients)?;
@@ -88,6 +92,7 @@ impl Java {
         let output: Output = serde_json::from_str(&text)
             .with_context(|| format!("the Java producer printed {text}"))?;
         Ok(Traffic {
+            records: output.bytes / RECORD_BYTES as u64,
             bytes: output.bytes,
             figures: Figures::from([(Measure::MbPerS, output.mb_per_s)]),
         })
@@ -106,7 +111,27 @@ impl Java {
     }
 }
 
-/// A Java program that reads and prints lines. Dropping it kills the process.
+/// The program `tests/compat/python/bench_clients.py`.
+pub struct Librdkafka {
+    python: PathBuf,
+    script: PathBuf,
+}
+
+impl Librdkafka {
+    pub fn install(root: &Path) -> Result<Self> {
+        Ok(Self {
+            python: clients::environment(root)?,
+            script: root.join("tests/compat/python/bench_clients.py"),
+        })
+    }
+
+    pub fn start(&self) -> Result<ClientProgram> {
+        let dialogue = Dialogue::start(Command::new(&self.python).arg(&self.script))?;
+        Ok(ClientProgram::new(dialogue, Library::Librdkafka))
+    }
+}
+
+/// A client program that reads and prints lines. Dropping it kills the process.
 pub struct Dialogue {
     process: Guarded,
     output: BufReader<ChildStdout>,
@@ -115,22 +140,31 @@ pub struct Dialogue {
 impl Dialogue {
     fn start(command: &mut Command) -> Result<Self> {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut process = Guarded(child.context("cannot start java")?);
-        let output = BufReader::new(process.stdout.take().context("java has no output")?);
+        let mut process = Guarded(child.with_context(|| format!("cannot start {command:?}"))?);
+        let output = BufReader::new(
+            process
+                .stdout
+                .take()
+                .context("the clients have no output")?,
+        );
         Ok(Self { process, output })
     }
 
     fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         let read = self.output.read_line(&mut line)?;
-        ensure!(read > 0, "the Java clients have ended");
+        ensure!(read > 0, "the clients have ended");
         Ok(line.trim().to_owned())
     }
 
     /// Sends a line, and returns the answer.
     pub fn ask(&mut self, line: &str) -> Result<String> {
-        let input = self.process.stdin.as_mut().context("java has no input")?;
-        writeln!(input, "{line}").context("the Java clients have ended")?;
+        let input = self
+            .process
+            .stdin
+            .as_mut()
+            .context("the clients have no input")?;
+        writeln!(input, "{line}").context("the clients have ended")?;
         self.line()
     }
 }
@@ -179,6 +213,7 @@ pub fn librdkafka_produce(bootstrap: &str, topic: &str, time: Duration) -> Resul
     );
     let mb_per_s = bytes as f64 / 1e6 / began.elapsed().as_secs_f64();
     Ok(Traffic {
+        records: bytes / RECORD_BYTES as u64,
         bytes,
         figures: Figures::from([(Measure::MbPerS, mb_per_s)]),
     })

@@ -8,20 +8,22 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use dlog_test_clients::usage::{anonymous_mib, cpu_seconds, cpu_seconds_in};
 
 use super::disk::Disk;
 use super::figures::{Figures, Measure};
 use crate::bench::brokers::Broker;
 
-/// Time between two readings of the broker's memory.
-const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two readings of the broker's memory and of the disk's counters.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The report of a load's clients.
 #[derive(Default)]
 pub struct Traffic {
-    /// All bytes that the clients have moved, also those of their own warm-up.
+    /// All records that the clients have moved, also those of their own warm-up.
+    pub records: u64,
+    /// The bytes of those records.
     pub bytes: u64,
     pub figures: Figures,
 }
@@ -65,7 +67,9 @@ pub fn measure(
     disk.sync()?;
     let (disk_before, cpu_before) = (DiskCounters::read(disk), broker.sum(cpu_seconds)?);
     let compilers_before = broker.sum(compiler_seconds)?;
-    let (Traffic { bytes, mut figures }, seconds, memory_mib) = watch_memory(broker, clients)?;
+    let (traffic, seconds, peaks) = watch_peaks(broker, disk, clients)?;
+    let (records, bytes) = (traffic.records as f64, traffic.bytes as f64);
+    let mut figures = traffic.figures;
     let cpu_so_far = || anyhow::Ok(broker.sum(cpu_seconds)? - cpu_before);
     let mut cpu = cpu_so_far()?;
     // A compiler thread may have ended.
@@ -82,16 +86,18 @@ pub fn measure(
         figures.insert(Measure::CompilerPercent, compilers / cpu * 100.0);
         cpu -= compilers;
     }
-    ensure!(bytes > 0, "the clients have moved no records");
-    let bytes = bytes as f64;
+    figures.insert(Measure::CpuPercent, cpu / seconds * 100.0);
+    figures.extend(peaks);
+    if traffic.records == 0 {
+        return Ok(figures);
+    }
     if let Some(&mb_per_s) = figures.get(&Measure::MbPerS) {
         let synced = synced_mb_per_s(bytes / 1e6, mb_per_s, sync_time);
         figures.insert(Measure::SyncedMbPerS, synced);
     }
     figures.extend([
         (Measure::CpuPerGib, cpu / bytes * f64::from(1 << 30)),
-        (Measure::CpuPercent, cpu / seconds * 100.0),
-        (Measure::MemoryMib, memory_mib),
+        (Measure::CpuUsPerRecord, cpu / records * 1e6),
     ]);
     if let Some((before, after)) = disk_before.zip(DiskCounters::read(disk)) {
         let requests = after.requests - before.requests;
@@ -123,11 +129,12 @@ fn synced_mb_per_s(mb: f64, mb_per_s: f64, sync_time: Duration) -> f64 {
     mb / (mb / mb_per_s + sync_time.as_secs_f64())
 }
 
-/// Runs the clients. Returns their report, their time in seconds, and the most memory of the broker meanwhile.
-fn watch_memory(
+/// Runs the clients. Returns their report, their time in seconds, and the peaks of the broker's memory and of the disk's writes.
+fn watch_peaks(
     broker: &Broker,
+    disk: &Disk,
     clients: impl FnOnce() -> Result<Traffic> + Send,
-) -> Result<(Traffic, f64, f64)> {
+) -> Result<(Traffic, f64, Figures)> {
     thread::scope(|scope| {
         let began = Instant::now();
         // The channel closes when the clients end, so that the final sync begins at once.
@@ -136,12 +143,23 @@ fn watch_memory(
             let _sender = sender;
             anyhow::Ok((clients()?, began.elapsed().as_secs_f64()))
         });
-        let mut most_mib = broker.sum(anonymous_mib)?;
-        while ended.recv_timeout(MEMORY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            most_mib = most_mib.max(broker.sum(anonymous_mib)?);
+        let mut peaks = Figures::from([(Measure::MemoryMib, broker.sum(anonymous_mib)?)]);
+        let mut sample = |measure, value: f64| {
+            let peak = peaks.entry(measure).or_default();
+            *peak = value.max(*peak);
+        };
+        let written_mb = || Some(DiskCounters::read(disk)?.written_bytes / 1e6);
+        let mut before_mb = written_mb();
+        while ended.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            sample(Measure::MemoryMib, broker.sum(anonymous_mib)?);
+            let now_mb = written_mb();
+            if let Some((before_mb, now_mb)) = before_mb.zip(now_mb) {
+                sample(Measure::DiskBurstMb, now_mb - before_mb);
+            }
+            before_mb = now_mb;
         }
         let (traffic, seconds) = running.join().map_err(|_| anyhow!("the load panicked"))??;
-        Ok((traffic, seconds, most_mib))
+        Ok((traffic, seconds, peaks))
     })
 }
 

@@ -3,21 +3,22 @@
 //! * [`catalog`] lists the loads, and [`plan`] chooses among them.
 //! * [`session`] runs the loads of one setup on a [`disk`], after a [`warm_up`]. The [`launcher`] starts its brokers.
 //!   [`topics`] last from round to round, and [`progress`] records failures.
-//! * [`trial`] runs one load with [`client`], [`libraries`] or [`production`], while [`meter`] measures its costs. [`restart`] is a
-//!   load of its own.
+//! * [`trial`] runs one load with [`client`], [`libraries`] or a [`client_program`], while [`meter`] and [`kernel_events`] measure its
+//!   costs. [`restart`] is a load of its own.
 //! * [`limits`] measures the machine without a broker.
 //! * [`results`] saves the [`figures`], and [`report`] shows them.
 
 mod catalog;
 mod client;
+mod client_program;
 mod disk;
 mod figures;
+mod kernel_events;
 mod launcher;
 mod libraries;
 mod limits;
 mod meter;
 mod plan;
-mod production;
 mod progress;
 mod report;
 mod restart;
@@ -36,7 +37,7 @@ use super::brokers::Kind;
 use super::machine::Filler;
 use disk::Disk;
 use launcher::Launcher;
-use libraries::Java;
+use libraries::{Java, Librdkafka};
 pub use plan::RecordOptions;
 use plan::Step;
 use progress::Progress;
@@ -107,6 +108,10 @@ fn measure(
     let java = needs_java
         .then(|| Java::compile(root, programs.kafka()?))
         .transpose()?;
+    let needs_python = steps().any(|step| step.load.work.has_python_client());
+    let librdkafka = needs_python
+        .then(|| Librdkafka::install(root))
+        .transpose()?;
     let fills = !options.records.no_cache_fill;
     let filler = fills.then(|| Filler::create(folder)).transpose()?;
     let mut run_setup = |setup: Setup, steps: &[Step]| {
@@ -126,6 +131,7 @@ fn measure(
             },
             disk: &disk,
             java: java.as_ref(),
+            librdkafka: librdkafka.as_ref(),
             filler: filler.as_ref(),
         };
         session.run(steps, results)

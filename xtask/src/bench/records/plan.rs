@@ -21,13 +21,13 @@ pub struct RecordOptions {
     /// As --against, for the server's own code built with the profile dist.
     #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
     against_dist: Option<PathBuf>,
-    /// Loads, or groups of loads. By default those of the complete run, and in a comparison of builds those with a target.
+    /// Loads, or groups of loads. By default those of the complete run, and in a comparison of builds a shorter selection.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(catalog::names()))]
     loads: Vec<String>,
     /// By default dlog and kafka, and all for 6x1 and 1000x100 on one node.
     #[arg(long, value_enum, value_delimiter = ',')]
     contenders: Vec<Contender>,
-    /// Numbers of nodes. Each node has a replica of each partition. By default 1; 3 for production, and both in a comparison of builds.
+    /// Numbers of nodes. Each node has a replica of each partition. By default 1 or 3, or both, depending on the load.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=3))]
     nodes: Vec<u32>,
     /// The same as --nodes 3.
@@ -37,7 +37,7 @@ pub struct RecordOptions {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "own")]
     disks: Vec<DiskKind>,
     /// Measure all setups: one node on each disk, and three nodes on the machine's own disk. This takes hours, and needs root, Java,
-    /// Maven, kcat, xfsprogs, a C compiler and 25 GB of free space.
+    /// Maven, Python, kcat, perf, xfsprogs, a C compiler and 25 GB of free space.
     #[arg(long, conflicts_with_all = ["nodes", "disks"])]
     pub complete: bool,
     /// Leave out the loads of the Java clients.
@@ -179,12 +179,11 @@ impl RecordOptions {
 
     /// The numbers of nodes that a load runs on if no option chooses them.
     fn default_nodes(&self, load: Load) -> &'static [u32] {
-        if matches!(load.work, Work::Production { .. }) {
-            &[3]
-        } else if self.is_comparison() && is_compared(load, 3) {
-            &[1, 3]
-        } else {
-            &[1]
+        match load.work {
+            Work::Production { .. } | Work::Idle => &[3],
+            Work::Everyday(_) | Work::Sequential { assigned: 0 } => &[1, 3],
+            _ if self.is_comparison() && is_compared(load, 3) => &[1, 3],
+            _ => &[1],
         }
     }
 
@@ -220,12 +219,24 @@ fn is_compared(load: Load, nodes: u32) -> bool {
         .any(|one| one.name == load.name)
 }
 
-/// The loads of a comparison of builds: those with a target of their own.
+/// The loads of a comparison of builds: those with a target of their own, and a sample of the others.
 fn compared_loads(nodes: u32) -> Vec<Load> {
     if nodes > 1 {
-        return catalog::select(&["production-fixed", "6x1", "1000x100"]);
+        return catalog::select(&[
+            "everyday-librdkafka",
+            "idle",
+            "sequential",
+            "production-fixed",
+            "6x1",
+            "1000x100",
+        ]);
     }
     catalog::select(&[
+        "everyday-librdkafka",
+        "sequential",
+        "sessionless-1",
+        "sessionless-1000",
+        "paced",
         "6x1",
         "100x32",
         "1000x100",
@@ -240,6 +251,7 @@ fn compared_loads(nodes: u32) -> Vec<Load> {
 fn default_loads(setup: Setup) -> &'static [&'static str] {
     match (setup.disk, setup.nodes) {
         (DiskKind::Own, 1) => &[
+            "everyday",
             "shapes",
             "paced",
             "clients",
@@ -250,7 +262,16 @@ fn default_loads(setup: Setup) -> &'static [&'static str] {
             "tls",
             "restart",
         ],
-        (DiskKind::Own, _) => &["production", "6x1", "100x32", "1000x100"],
+        (DiskKind::Own, _) => &[
+            "everyday-librdkafka",
+            "everyday-java",
+            "idle",
+            "sequential",
+            "production",
+            "6x1",
+            "100x32",
+            "1000x100",
+        ],
         (DiskKind::Ext4 | DiskKind::Xfs, _) => &["1000x100"],
         (DiskKind::Slow, _) => &["1000x100", "paced"],
     }

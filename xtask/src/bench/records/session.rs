@@ -14,7 +14,7 @@ use super::client::Client;
 use super::disk::Disk;
 use super::figures::{self, Figures, Measure};
 use super::launcher::{Launcher, Running};
-use super::libraries::Java;
+use super::libraries::{Java, Librdkafka};
 use super::plan::Step;
 use super::progress::Progress;
 use super::results::{Machine, Results, Series, Setup};
@@ -35,6 +35,7 @@ pub struct Session<'a> {
     pub launcher: Launcher<'a>,
     pub disk: &'a Disk,
     pub java: Option<&'a Java>,
+    pub librdkafka: Option<&'a Librdkafka>,
     pub filler: Option<&'a Filler>,
 }
 
@@ -184,6 +185,7 @@ impl Session<'_> {
             },
             disk: self.disk,
             java: self.java,
+            librdkafka: self.librdkafka,
             load,
             contender,
         }

@@ -43,7 +43,7 @@ impl<'a> Topics<'a> {
         let stored_mb = self.stored_mb.get_or_insert(0.0);
         self.filler.map_or(Ok(()), Filler::fill_page_cache)?;
         let figures = self.trial.measure(seconds)?;
-        if !matches!(self.trial.load.work, Work::Fetch { .. }) {
+        if !matches!(self.trial.load.work, Work::Fetch { .. } | Work::Idle) {
             let replicas = self.trial.client.broker.pids().len();
             *stored_mb += figures[&Measure::MbPerS] * seconds as f64 * replicas as f64;
         }

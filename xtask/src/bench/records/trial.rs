@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::fs::{Advice, fadvise};
 
-use super::catalog::{Contender, Library, Load, PACED, Requests, Work};
+use super::catalog::{Contender, EVERYDAY_RATE, Library, Load, PACED, Requests, Work};
 use super::client::Client;
+use super::client_program::{ClientProgram, Scenario};
 use super::disk::Disk;
 use super::figures::{Figures, Measure};
-use super::libraries::{self, Java};
+use super::kernel_events::Counters;
+use super::libraries::{self, Java, Librdkafka};
 use super::limits;
 use super::meter::{self, Traffic};
 use super::plan::RecordOptions;
@@ -34,6 +36,8 @@ pub struct Trial<'a> {
     pub disk: &'a Disk,
     /// Needed if the load has a Java client.
     pub java: Option<&'a Java>,
+    /// Needed if the load has a Python client.
+    pub librdkafka: Option<&'a Librdkafka>,
     pub load: Load,
     pub contender: Contender,
 }
@@ -115,7 +119,30 @@ impl Trial<'_> {
         let (address, topic) = (&client.broker.address, self.topic());
         let produce = |requests| Ok(client.produce(topic, requests, seconds)?.into());
         match self.load.work {
-            Work::Production { is_paced } => self.production(is_paced, seconds),
+            Work::Everyday(library) => {
+                let rate = Some(EVERYDAY_RATE);
+                self.with_clients(library, Scenario::Everyday, rate, |clients| {
+                    self.counted(|| clients.run(rate, seconds))
+                })
+            }
+            Work::Idle => {
+                let rate = Some(EVERYDAY_RATE);
+                self.with_clients(Library::Librdkafka, Scenario::Everyday, rate, |_| {
+                    self.idle(time)
+                })
+            }
+            Work::Sequential { assigned } => {
+                let scenario = Scenario::Sequential { assigned };
+                self.with_clients(Library::Librdkafka, scenario, None, |clients| {
+                    self.counted(|| clients.run(None, seconds))
+                })
+            }
+            Work::Production { is_paced } => {
+                let rate = is_paced.then_some(self.options.production_rate);
+                self.with_clients(Library::Java, Scenario::Production, rate, |clients| {
+                    self.metered(|| clients.run(rate, seconds))
+                })
+            }
             Work::Produce(requests) => self.metered(|| produce(requests)),
             Work::Paced => {
                 let mut figures = self.metered(|| produce(PACED))?;
@@ -154,22 +181,62 @@ impl Trial<'_> {
         } else {
             Duration::ZERO
         };
-        meter::measure(self.client.broker, self.disk, drain_time, clients)
+        meter::measure(self.client.broker, self.disk, drain_time, || {
+            let traffic = clients()?;
+            ensure!(traffic.records > 0, "the clients have moved no records");
+            Ok(traffic)
+        })
+    }
+
+    /// As [`Self::metered`], and also counts context switches and system calls.
+    fn counted(&self, clients: impl FnOnce() -> Result<Traffic> + Send) -> Result<Figures> {
+        let counters = Counters::start(&self.client.broker.pids())?;
+        self.metered(|| {
+            let mut traffic = clients()?;
+            if let Some(counters) = counters {
+                traffic
+                    .figures
+                    .extend(counters.per_record(traffic.records)?);
+            }
+            Ok(traffic)
+        })
+    }
+
+    /// Measures the broker after it has written out the records of the warm-up.
+    fn idle(&self, time: Duration) -> Result<Figures> {
+        thread::sleep(DRAIN_TIME);
+        meter::measure(self.client.broker, self.disk, Duration::ZERO, || {
+            thread::sleep(time);
+            Ok(Traffic::default())
+        })
     }
 
     fn java(&self) -> Result<&Java> {
         self.java.context("the Java clients were not compiled")
     }
 
-    fn production(&self, is_paced: bool, seconds: u64) -> Result<Figures> {
-        let rate = is_paced.then_some(self.options.production_rate);
-        self.java()?.with_production(|clients| {
-            clients.open(self.client.broker, self.topic())?;
+    /// Runs a round with new clients, after they have warmed up at `rate`.
+    fn with_clients(
+        &self,
+        library: Library,
+        scenario: Scenario,
+        rate: Option<u32>,
+        round: impl FnOnce(&mut ClientProgram) -> Result<Figures>,
+    ) -> Result<Figures> {
+        let open_and_measure = |clients: &mut ClientProgram| {
+            clients.open(scenario, self.client.broker, self.topic())?;
             clients.warm_up(rate, self.options.warm_up_cap)?;
-            let figures = self.metered(|| clients.run(rate, seconds))?;
+            let figures = round(clients)?;
             clients.close()?;
             Ok(figures)
-        })
+        };
+        match library {
+            Library::Java => self.java()?.with_program(open_and_measure),
+            Library::Librdkafka => {
+                let librdkafka = self.librdkafka.context("librdkafka was not installed")?;
+                open_and_measure(&mut librdkafka.start()?)
+            }
+        }
     }
 
     fn follow(&self, busy: u32, assigned: u32, seconds: u64) -> Result<Figures> {
@@ -203,7 +270,7 @@ impl Trial<'_> {
     /// Reads the whole backlog, again and again for `time`.
     fn read_backlog(&self, is_cold: bool, time: Duration) -> Result<Traffic> {
         let began = Instant::now();
-        let (mut bytes, mut seconds) = (0, 0.0);
+        let (mut records, mut bytes, mut seconds) = (0, 0, 0.0);
         while began.elapsed() < time {
             if is_cold {
                 self.evict_backlog()?;
@@ -213,11 +280,16 @@ impl Trial<'_> {
                 "fetch {} --seconds {left_seconds}",
                 self.backlog()
             ))?;
+            records += read.records;
             bytes += read.bytes;
             seconds += read.seconds;
         }
         let figures = Figures::from([(Measure::MbPerS, bytes as f64 / 1e6 / seconds)]);
-        Ok(Traffic { bytes, figures })
+        Ok(Traffic {
+            records,
+            bytes,
+            figures,
+        })
     }
 
     fn catch_up(&self, seconds: u64) -> Result<Traffic> {

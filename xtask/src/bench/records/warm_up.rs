@@ -26,12 +26,14 @@ pub struct WarmUp {
     pub is_steady: bool,
 }
 
-/// The speed of a broker in a window: its throughput, or at a fixed rate the GiB for each CPU second.
+/// The speed of a broker in a window: its throughput, or at a fixed rate the GiB for each CPU second. Without records, less CPU
+/// time is more speed.
 pub fn speed(figures: &Figures) -> Option<f64> {
     if figures.contains_key(&Measure::ReachedPercent) {
         return figures.get(&Measure::CpuPerGib).map(|cpu| cpu.recip());
     }
-    figures.get(&Measure::MbPerS).copied()
+    let idle_speed = || figures.get(&Measure::CpuPercent).map(|cpu| cpu.recip());
+    figures.get(&Measure::MbPerS).copied().or_else(idle_speed)
 }
 
 /// Whether the speeds of the windows so far have stopped rising. Medians keep a single outlier from deciding.
@@ -75,5 +77,9 @@ mod tests {
         assert_eq!(speed(&figures), Some(4.0));
         figures.insert(Measure::ReachedPercent, 100.0);
         assert_eq!(speed(&figures), Some(0.125));
+        assert_eq!(
+            speed(&Figures::from([(Measure::CpuPercent, 2.0)])),
+            Some(0.5)
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use super::tables::{ratio_cells, table};
 use crate::bench::records::catalog::{self, Contender, Work};
-use crate::bench::records::figures::Measure::{self, CpuPerGib, MbPerS, MemoryMib, P99Ms};
+use crate::bench::records::figures::Measure::{
+    self, CpuPerGib, DiskBurstMb, DiskMbPerMb, MbPerS, MemoryMib, P99Ms,
+};
 use crate::bench::records::results::{Results, Setup};
 
 /// The table of the loads that this server and `other` have both run in a setup.
@@ -10,7 +12,10 @@ pub fn table_of(results: &Results, setup: Setup, other: Contender) -> String {
     let mut rows = Vec::new();
     for load in catalog::select(&["all"]) {
         let measures: &[Measure] = match load.work {
-            Work::Restart => load.work.measures(),
+            Work::Everyday(_) | Work::Idle | Work::Sequential { .. } | Work::Restart => {
+                load.work.measures()
+            }
+            Work::Paced => &[CpuPerGib, P99Ms, DiskMbPerMb, DiskBurstMb, MemoryMib],
             _ => &[CpuPerGib, MbPerS, P99Ms, MemoryMib],
         };
         for &measure in measures {
