@@ -159,6 +159,9 @@ pub fn run_on(
         folder: folder.to_owned(),
         seed,
     });
+    if !load.plain {
+        clients.setting().commit_first_offsets()?;
+    }
     let mut run = Run {
         clients,
         cluster,

@@ -122,6 +122,24 @@ impl Setting<'_> {
             login: self.secured.as_ref().map(Secured::for_java),
         }
     }
+
+    /// Commits the first offsets for the new groups of librdkafka's workers, so that these never send ListOffsets.
+    ///
+    /// If a partition is assigned again while that request is in flight, librdkafka 2.16 repeats the request 500 ms later, and
+    /// returns to the first record without a rebalance. The history would show a poll that goes backwards.
+    ///
+    /// # Errors
+    /// When the command keeps failing.
+    pub fn commit_first_offsets(&self) -> Result<()> {
+        let prefix = &self.prefix;
+        for (group, topic) in [(Library::Confluent.name(), "in"), ("mixers", "mix")] {
+            let reset = format!(
+                "group reset-offsets {prefix}-{group} --topic {prefix}-{topic} --to-earliest --execute"
+            );
+            crate::retry(&reset, || self.operator().run(&reset))?;
+        }
+        Ok(())
+    }
 }
 
 /// All clients of a run. Dropping it kills them.

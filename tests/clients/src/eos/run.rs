@@ -114,6 +114,7 @@ pub fn run(programs: &Programs, options: &EosOptions, seed: u64, folder: &Path) 
         folder: folder.to_owned(),
         seed,
     });
+    clients.setting().commit_first_offsets()?;
     let mut run = Run::new(broker, clients);
     let mut loader = run.loader(seed)?;
     let follower = run.follower()?;
