@@ -144,7 +144,7 @@ pub enum Work {
     Follow { busy: u32, assigned: u32 },
     /// `dlog bench fetch` reads a backlog again and again.
     Fetch { is_cold: bool },
-    /// [`PACED`], while a reader fetches a backlog from the disk.
+    /// [`PACED`], while a reader fetches a backlog from the disk; then the plain writes beside the same reader.
     CatchUp,
     /// The broker starts, idles, gets a large log, is killed, and starts again.
     Restart,
@@ -156,8 +156,8 @@ impl Work {
         use Measure::{
             ContextSwitchesPerRecord, CpuPerGib, CpuPercent, CpuUsPerRecord, DiskBurstMb,
             DiskMbPerMb, DiskRequestsPerMb, DiskRequestsPerS, IdleMemoryMib, LogGib, MbPerS,
-            MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, ReachedPercent, ReaderMbPerS, RecordsPerS,
-            RecoveryMs, StartUpMs, SyncedMbPerS, SystemCallsPerRecord,
+            MemoryMib, P50Ms, P99Ms, P999Ms, PlainP99Ms, PlainP999Ms, ReachedPercent, ReaderMbPerS,
+            RecordsPerS, RecoveryMs, StartUpMs, SyncedMbPerS, SystemCallsPerRecord,
         };
         match self {
             Self::Everyday(_) => &[
@@ -214,13 +214,21 @@ impl Work {
                 P99Ms,
                 P999Ms,
                 PlainP99Ms,
+                PlainP999Ms,
                 DiskRequestsPerS,
                 DiskMbPerMb,
                 DiskBurstMb,
             ],
             Self::Idle | Self::Follow { .. } => &[CpuPercent],
             Self::Fetch { .. } => &[MbPerS, CpuPerGib],
-            Self::CatchUp => &[ReachedPercent, P99Ms, ReaderMbPerS],
+            Self::CatchUp => &[
+                ReachedPercent,
+                P99Ms,
+                P999Ms,
+                PlainP99Ms,
+                PlainP999Ms,
+                ReaderMbPerS,
+            ],
             Self::Restart => &[StartUpMs, IdleMemoryMib, LogGib, RecoveryMs],
         }
     }

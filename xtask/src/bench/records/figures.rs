@@ -25,6 +25,7 @@ pub enum Measure {
     P999Ms,
     /// The p99 of plain writes with `fdatasync`, right after the load.
     PlainP99Ms,
+    PlainP999Ms,
     ReaderMbPerS,
     CpuPerGib,
     CpuPercent,
@@ -60,6 +61,7 @@ impl Measure {
             Self::P99Ms => "p99 ms",
             Self::P999Ms => "p99.9 ms",
             Self::PlainP99Ms => "p99 ms of a plain write with `fdatasync`",
+            Self::PlainP999Ms => "p99.9 ms of a plain write with `fdatasync`",
             Self::ReaderMbPerS => "MB/s of the reader",
             Self::CpuPerGib => "broker CPU s/GiB",
             Self::CpuPercent => "broker CPU, % of a core",

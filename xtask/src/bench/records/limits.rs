@@ -16,8 +16,6 @@ use super::figures::{Figures, Measure};
 
 /// Longest measurement of a throughput.
 const THROUGHPUT_TIME: Duration = Duration::from_secs(2);
-/// Longest measurement of a latency.
-const LATENCY_TIME: Duration = Duration::from_secs(10);
 
 /// Measures the throughput of the disk and of the loopback connection, each for at most `time`.
 pub fn throughputs(disk: &Disk, time: Duration) -> Result<Figures> {
@@ -32,15 +30,19 @@ pub fn throughputs(disk: &Disk, time: Duration) -> Result<Figures> {
     ]))
 }
 
-/// The p99 of appends with `fdatasync` that have the size and the rate of the requests of [`PACED`].
-pub fn paced_p99_ms(disk: &Disk, time: Duration) -> Result<f64> {
+/// The p99 and p99.9 of appends with `fdatasync` that have the size and the rate of the requests of [`PACED`].
+pub fn paced_latencies(disk: &Disk, time: Duration) -> Result<Figures> {
     let write_bytes = PACED.request_batches * PACED.batch_records * PACED.record_bytes;
     let interval = PACED.per_second.map(|rate| Duration::from_secs(1) / rate);
-    let mut latencies =
-        synced_appends(disk, write_bytes as usize, interval, time.min(LATENCY_TIME))?;
+    let mut latencies = synced_appends(disk, write_bytes as usize, interval, time)?;
     latencies.sort();
-    let p99 = latencies.get(latencies.len() * 99 / 100);
-    Ok(p99.context("no plain write has ended")?.as_secs_f64() * 1e3)
+    let percentile = |(measure, per_mille): (Measure, usize)| {
+        let latency = latencies.get(latencies.len() * per_mille / 1000);
+        let latency = latency.context("no plain write has ended")?;
+        Ok((measure, latency.as_secs_f64() * 1e3))
+    };
+    let measures = [(Measure::PlainP99Ms, 990), (Measure::PlainP999Ms, 999)];
+    measures.into_iter().map(percentile).collect()
 }
 
 /// Appends to a new file for `time`, with a sync after each write. Returns the latencies. With an interval they count from the

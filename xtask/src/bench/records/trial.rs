@@ -117,7 +117,7 @@ impl Trial<'_> {
     pub fn measure(&self, seconds: u64) -> Result<Figures> {
         let (client, time) = (self.client, Duration::from_secs(seconds));
         let (address, topic) = (&client.broker.address, self.topic());
-        let produce = |requests| Ok(client.produce(topic, requests, seconds)?.into());
+        let produce = |requests| Ok(Traffic::from(client.produce(topic, requests, seconds)?));
         match self.load.work {
             Work::Everyday(library) => {
                 let rate = Some(EVERYDAY_RATE);
@@ -147,7 +147,7 @@ impl Trial<'_> {
             Work::Paced => {
                 let mut figures = self.metered(|| produce(PACED))?;
                 if Contender::PUBLISHED.contains(&self.contender) {
-                    figures.insert(Measure::PlainP99Ms, limits::paced_p99_ms(self.disk, time)?);
+                    figures.extend(limits::paced_latencies(self.disk, time)?);
                 }
                 Ok(figures)
             }
@@ -165,7 +165,19 @@ impl Trial<'_> {
             }
             Work::Follow { busy, assigned } => self.follow(busy, assigned, seconds),
             Work::Fetch { is_cold } => self.metered(|| self.read_backlog(is_cold, time)),
-            Work::CatchUp => self.metered(|| self.catch_up(seconds)),
+            Work::CatchUp => {
+                let mut figures = self.metered(|| {
+                    let (mut live, read) = self.beside_reader(time, || produce(PACED))?;
+                    let reader_mb_per_s = read.figures[&Measure::MbPerS];
+                    live.figures.insert(Measure::ReaderMbPerS, reader_mb_per_s);
+                    Ok(live)
+                })?;
+                if Contender::PUBLISHED.contains(&self.contender) {
+                    let plain = || limits::paced_latencies(self.disk, time);
+                    figures.extend(self.beside_reader(time, plain)?.0);
+                }
+                Ok(figures)
+            }
             Work::Restart => bail!("a restart cannot use a running broker"),
         }
     }
@@ -292,16 +304,17 @@ impl Trial<'_> {
         })
     }
 
-    fn catch_up(&self, seconds: u64) -> Result<Traffic> {
+    /// Runs `work` while a reader fetches the backlog from the disk. Returns the results of both.
+    fn beside_reader<T>(
+        &self,
+        time: Duration,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<(T, Traffic)> {
         thread::scope(|scope| {
-            let reader = scope.spawn(|| self.read_backlog(true, Duration::from_secs(seconds)));
-            let mut live = Traffic::from(self.client.produce(self.topic(), PACED, seconds)?);
-            let read = reader
-                .join()
-                .map_err(|_| anyhow!("the reader panicked"))??;
-            live.figures
-                .insert(Measure::ReaderMbPerS, read.figures[&Measure::MbPerS]);
-            Ok(live)
+            let reader = scope.spawn(|| self.read_backlog(true, time));
+            let result = work()?;
+            let read = reader.join().map_err(|_| anyhow!("the reader panicked"))?;
+            Ok((result, read?))
         })
     }
 

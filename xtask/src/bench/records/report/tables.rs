@@ -38,7 +38,9 @@ fn cell(spread: Option<Spread>) -> String {
 /// The ratio of two medians; bold where ours is worse.
 fn ratio(ours: Option<Spread>, theirs: Option<Spread>, measure: Measure) -> String {
     // Plain writes are a property of the disk, and not of a broker.
-    let pair = ours.zip(theirs).filter(|_| measure != Measure::PlainP99Ms);
+    let pair = ours
+        .zip(theirs)
+        .filter(|_| !matches!(measure, Measure::PlainP99Ms | Measure::PlainP999Ms));
     let ratio = pair.map(|(ours, theirs)| ours.median / theirs.median);
     let Some(ratio) = ratio.filter(|ratio| ratio.is_finite()) else {
         return MISSING.to_owned();

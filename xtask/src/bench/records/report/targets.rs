@@ -7,7 +7,7 @@ use super::tables::table;
 use crate::bench::records::catalog::Contender::{self, Dist, Dlog, Kafka, Old};
 use crate::bench::records::figures::Measure::{
     self, ContextSwitchesPerRecord, CpuPerGib, CpuPercent, CpuUsPerRecord, DiskBurstMb,
-    DiskMbPerMb, MbPerS, P99Ms, PlainP99Ms, ReachedPercent,
+    DiskMbPerMb, MbPerS, P99Ms, P999Ms, PlainP99Ms, PlainP999Ms, ReachedPercent,
 };
 use crate::bench::records::results::{Results, Setup};
 
@@ -16,7 +16,7 @@ const THREE: Setup = Setup::THREE_NODES;
 
 /// The targets of single loads. A load without a target against the old build must be no worse than with that build.
 #[rustfmt::skip]
-const TARGETS: [Target<'static>; 17] = [
+const TARGETS: [Target<'static>; 20] = [
     target(ONE, "everyday-librdkafka", CpuUsPerRecord, Other(Old), 0.5),
     target(THREE, "everyday-librdkafka", CpuUsPerRecord, Other(Old), 0.6),
     target(THREE, "idle", CpuPercent, Other(Old), 0.5),
@@ -30,6 +30,9 @@ const TARGETS: [Target<'static>; 17] = [
     target(ONE, "paced", DiskBurstMb, Absolute, 4.0),
     target(ONE, "paced", DiskMbPerMb, Absolute, 2.3),
     target(ONE, "paced", P99Ms, OneNode("paced", PlainP99Ms), 2.0),
+    target(ONE, "paced", P999Ms, OneNode("paced", PlainP999Ms), 2.0),
+    target(ONE, "catch-up", P99Ms, OneNode("catch-up", PlainP99Ms), 2.0),
+    target(ONE, "catch-up", P999Ms, OneNode("catch-up", PlainP999Ms), 2.0),
     target(ONE, "1000x100", MbPerS, Other(Kafka), 1.5),
     target(ONE, "10000x100", MbPerS, Other(Kafka), 1.0),
     target(THREE, "6x1", CpuPerGib, OneNode("6x1", CpuPerGib), 4.0),
