@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::pacer::Pacer;
 use crate::threads::Threads;
 use crate::waits::{DiskWaits, INDIRECT_GRACE, WaitReading};
 
@@ -77,6 +78,7 @@ struct Shared {
     average_us: AtomicU64,
     observer: Mutex<Option<Arc<dyn FlushObserver>>>,
     waits: Arc<DiskWaits>,
+    pacer: Arc<Pacer>,
 }
 
 #[derive(Default)]
@@ -139,12 +141,14 @@ impl Flusher {
     /// As [`Flusher::new`]; in a simulation each flush takes simulated time.
     pub fn on(threads: Threads, max_threads: usize) -> Self {
         let waits = Arc::new(DiskWaits::new(threads.clone()));
-        Self::named("dlog-flush", threads, max_threads, waits)
+        let pacer = Arc::new(Pacer::new(threads.clone()));
+        Self::named("dlog-flush", threads, max_threads, waits, pacer)
     }
 
-    /// Another pool for the same disk. It shares the [`DiskWaits`] of this one.
+    /// Another pool for the same disk. It shares the [`DiskWaits`] and the pacer of this one.
     pub(crate) fn sibling(&self, name: &'static str, threads: Threads, max_threads: usize) -> Self {
-        Self::named(name, threads, max_threads, self.shared.waits.clone())
+        let (waits, pacer) = (self.shared.waits.clone(), self.shared.pacer.clone());
+        Self::named(name, threads, max_threads, waits, pacer)
     }
 
     fn named(
@@ -152,6 +156,7 @@ impl Flusher {
         threads: Threads,
         max_threads: usize,
         waits: Arc<DiskWaits>,
+        pacer: Arc<Pacer>,
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -164,6 +169,7 @@ impl Flusher {
                 average_us: AtomicU64::new(SLOW_FLUSH_US),
                 observer: Mutex::new(None),
                 waits,
+                pacer,
             }),
         }
     }
@@ -196,6 +202,12 @@ impl Flusher {
     /// The disk operations that the commits of this pool's logs wait for. The owner of the logs may add its own.
     pub fn waits(&self) -> &DiskWaits {
         &self.shared.waits
+    }
+
+    /// The pacer of all background I/O on this pool's disk. For the broker.
+    #[doc(hidden)]
+    pub fn pacer(&self) -> &Pacer {
+        &self.shared.pacer
     }
 
     /// How long commits wait for the disk. It returns at once, also while the disk hangs.

@@ -41,6 +41,7 @@ mod leader_epoch;
 mod log;
 mod manifest;
 pub mod offline;
+mod pacer;
 mod page_cache;
 mod position;
 mod producer_state;

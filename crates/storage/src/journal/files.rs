@@ -24,7 +24,7 @@ enum Phase {
     Closed,
     /// A pass syncs its logs.
     Syncing,
-    /// A log could not be synced or replayed.
+    /// A log could not be synced or replayed. Each pass tries again.
     Held,
 }
 
@@ -33,6 +33,8 @@ enum Phase {
 struct File {
     listed: Listed,
     phase: Phase,
+    /// Whether the running pass covers it.
+    is_in_pass: bool,
     /// The streams that may have unsynced entries in it.
     streams: Vec<Arc<Stream>>,
     expires_at: Duration,
@@ -96,6 +98,7 @@ impl Files {
         self.listed.push(File {
             listed,
             phase: Phase::Held,
+            is_in_pass: false,
             streams,
             expires_at: Duration::ZERO,
         });
@@ -240,12 +243,33 @@ impl Files {
         closed > 0 && closed * 2 + self.count(Phase::Held) >= self.max_files
     }
 
+    /// A fraction that falls from 1 to 0 as files fill up. It is 0 when half of the files that are not held are full.
+    pub(super) fn headroom(&self) -> f64 {
+        let full = self.count(Phase::Closed) + self.count(Phase::Syncing);
+        let left = self
+            .max_files
+            .saturating_sub(full * 2 + self.count(Phase::Held));
+        left as f64 / self.max_files.max(1) as f64
+    }
+
+    /// Whether the creation of a file may pause after `created_bytes`. Another file must be ready, and the creation must be on course
+    /// to end before half of the current file is used.
+    pub(super) fn may_pause_creation(&self, created_bytes: u64) -> bool {
+        let current = self.listed.iter().find(|file| file.phase == Phase::Current);
+        let used_bytes = current.map_or(0, |file| file.listed.synced_bytes);
+        self.count(Phase::Ready) > 0 && used_bytes * 2 < created_bytes
+    }
+
     /// Begins a pass over the closed and the held files. Returns their streams, each once.
     pub(super) fn begin_pass(&mut self) -> Vec<Arc<Stream>> {
         let mut streams = Vec::new();
         for file in &mut self.listed {
-            if matches!(file.phase, Phase::Closed | Phase::Held) {
+            debug_assert!(!file.is_in_pass, "two passes cover {file:?}");
+            if file.phase == Phase::Closed {
                 file.phase = Phase::Syncing;
+            }
+            if matches!(file.phase, Phase::Syncing | Phase::Held) {
+                file.is_in_pass = true;
                 streams.extend(file.streams.iter().cloned());
             }
         }
@@ -257,7 +281,7 @@ impl Files {
     /// Ends a pass, and frees its files except those with a stream for which `has_failed` is true.
     pub(super) fn end_pass(&mut self, has_failed: impl Fn(&Arc<Stream>) -> bool) {
         for file in &mut self.listed {
-            if file.phase == Phase::Syncing {
+            if std::mem::take(&mut file.is_in_pass) {
                 file.phase = Phase::Held;
                 file.streams.retain(&has_failed);
             }
@@ -285,7 +309,8 @@ impl Files {
         let useless = self.free.extract_if(.., |file| is_useless(file.expires_at));
         let mut deleted: Vec<_> = useless.collect();
         // A second ready file is worth its space only while files fill up.
-        let wanted = if self.has_closed() { 2 } else { 1 };
+        let is_filling = self.has_closed() || self.count(Phase::Syncing) > 0;
+        let wanted = if is_filling { 2 } else { 1 };
         let is_short = need != Need::Nothing && self.count(Phase::Ready) < wanted;
         let mut next = if is_short { self.free.pop() } else { None };
         if need == Need::RoomWithoutGrowth {
@@ -314,6 +339,7 @@ impl Files {
         self.listed.push(File {
             listed,
             phase: Phase::Ready,
+            is_in_pass: false,
             streams: Vec::new(),
             expires_at: file.expires_at,
         });

@@ -7,8 +7,8 @@
 //! **Invariant:** each byte before a log's durable end is synced in its segment, or is in a live entry whose stream id is in the
 //! log's checkpoint.
 //!
-//! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files` and `upkeep` (preparing and freeing
-//! files), `drain` and `reserve` (write buffers), `open`, `replay`, `orphans` and `salvage` (after a crash), `preview` (for tools
+//! The files beside this one: `frame` and `state` (formats), `commit` (the writer), `files`, `upkeep` and `pass` (preparing and
+//! freeing files), `drain` and `reserve` (write buffers), `open`, `replay`, `orphans` and `salvage` (after a crash), `preview` (for tools
 //! that only read). `journaled_log` is the interface to a log, which enrolls in `log/durability/enrollment.rs`.
 //!
 //! A log starts to use the journal after a flush of at most 32 KiB, and stops after one of more than 64 KiB. Both
@@ -22,7 +22,7 @@
 //! | lock | what it protects | held during disk I/O |
 //! |---|---|---|
 //! | `orphan_replay` | one replay of orphans at a time | yes |
-//! | `passing` | one pass at a time; it takes the locks of logs | yes |
+//! | `passing` | the running pass; a step takes the locks of logs | yes |
 //! | `folder_state` | the state file and the set of files | yes |
 //! | `writer` | the current file and the frame; it takes `reporting` and `ends` of logs, and calls their listeners | yes |
 //! | `state`, `queue`, `unreported`, `write_backs` | themselves | no |
@@ -38,6 +38,7 @@ mod journaled_log;
 mod open;
 mod options;
 mod orphans;
+mod pass;
 mod preview;
 mod replay;
 mod reserve;
@@ -80,6 +81,7 @@ use files::Files;
 use job::Job;
 use options::Sizes;
 use orphans::{OrphanReplay, Orphans};
+use pass::Passing;
 use reserve::Reserve;
 use upkeep::{FolderState, WriteBack};
 
@@ -167,7 +169,7 @@ pub(crate) struct JournalCore {
     random: RandomState,
     counter: AtomicU64,
     orphan_replay: Mutex<OrphanReplay>,
-    passing: Mutex<()>,
+    passing: Mutex<Passing>,
     folder_state: Mutex<FolderState>,
     writer: Mutex<Writer>,
     state: Mutex<State>,
@@ -227,6 +229,7 @@ struct Jobs {
     prepare: Arc<Job>,
     tick: Arc<Job>,
     pass: Arc<Job>,
+    pass_step: Arc<Job>,
     write_back: Arc<Job>,
     sweep: Arc<Job>,
     sweep_idle: Arc<Job>,
@@ -245,6 +248,7 @@ impl Jobs {
             prepare: Job::new(journal, &upkeep, JournalCore::prepare),
             tick: Job::new(journal, &upkeep, JournalCore::tick),
             pass: Job::new(journal, &upkeep, JournalCore::pass),
+            pass_step: Job::new(journal, &upkeep, JournalCore::continue_pass),
             write_back: Job::new(journal, &upkeep, JournalCore::start_write_backs),
             sweep: Job::new(journal, &drains, JournalCore::sweep),
             sweep_idle: Job::new(journal, &drains, JournalCore::sweep_idle),
@@ -347,7 +351,7 @@ impl JournalCore {
             random: RandomState::new(),
             counter: AtomicU64::new(0),
             orphan_replay: Mutex::default(),
-            passing: Mutex::new(()),
+            passing: Mutex::default(),
             folder_state: Mutex::new(folder_state),
             writer: Mutex::default(),
             state: Mutex::new(state),

@@ -28,7 +28,7 @@ pub struct JournalOptions {
     pub max_bytes: u64,
     /// The journal gets files when the logs flush small appends more often than this in a second.
     pub min_flushes_per_second: u64,
-    /// Time between two passes, which sync the segments and free the files.
+    /// Time between two passes, which sync the segments and free the files. A pass is spread over up to half of it.
     pub pass_interval: Duration,
     /// Limit of the memory of all write buffers, in bytes; at most a quarter of the journal's size is used. A small append to a log
     /// that uses the journal goes to such a buffer, and reaches its segment later in a large write. With 0, the default, each append

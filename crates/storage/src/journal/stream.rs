@@ -19,6 +19,8 @@ pub(crate) struct Stream {
     is_released: AtomicBool,
     /// Salt of the last file that lists this stream.
     last_file: AtomicU64,
+    /// The journaled bytes since the last write-back or pass: an estimate of what the next sync of the log writes.
+    dirty_bytes: AtomicU64,
 }
 
 impl Stream {
@@ -30,6 +32,7 @@ impl Stream {
             log,
             is_released: AtomicBool::new(false),
             last_file: AtomicU64::new(0),
+            dirty_bytes: AtomicU64::new(0),
         })
     }
 
@@ -45,6 +48,14 @@ impl Stream {
 
     pub(crate) fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
+    }
+
+    pub(super) fn add_dirty_bytes(&self, bytes: u64) {
+        self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_dirty_bytes(&self) -> u64 {
+        self.dirty_bytes.swap(0, Ordering::Relaxed)
     }
 
     /// Notes an entry in the file with this salt. Returns whether it is the first one there.

@@ -1,18 +1,15 @@
-//! The background work on the files of a journal: preparing them, and freeing them in passes.
+//! The background work on the files of a journal: creating, reusing and deleting them. It also starts the write-back of segments.
 //!
 //! Invariants: a file is filled with zeros and has a durable name before the state lists it; its salt is durable before its
 //! first frame; the guard is written after an empty state, and before the state lists a file.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-
-use parking_lot::Mutex;
+use std::time::Duration;
 
 use super::files::{Need, Plan};
 use super::state::{self, Listed};
-use super::stream::Stream;
 use super::{JournalCore, JournaledLog, Mode, State, WriteGuard};
 use crate::disk::{self, OpenMode, write_zeros};
 use crate::error::{IoContext, Result};
@@ -20,11 +17,11 @@ use crate::journal_faults::{JournalFault, is_planted};
 
 use crate::segment::remove_if_there;
 
-/// Number of logs that a pass syncs at a time. More would delay the syncs of the writer.
-const PASS_THREADS: usize = 4;
-
 /// A new file is synced after this many zeros, so that no sync of the writer waits behind all of them.
 const ZEROS_PER_SYNC: u64 = 1 << 20;
+
+/// Limit of the pause between two such steps. Other changes of the files wait for it.
+const MAX_ZEROS_PAUSE: Duration = Duration::from_millis(60);
 
 /// What is known of the journal's folder. Its lock is held while the state or the set of files changes.
 pub(super) struct FolderState {
@@ -221,75 +218,14 @@ impl JournalCore {
             let end = listed.size.min(start + ZEROS_PER_SYNC);
             write_zeros(&*file, start, end).context("write", &path)?;
             file.sync_data().context("sync", &path)?;
+            let pacer = self.env.flusher.pacer();
+            pacer.spend(end - start);
+            let may_pause = end < listed.size && self.state.lock().files.may_pause_creation(end);
+            if may_pause && self.mode() == Mode::Open {
+                self.env.threads.sleep(pacer.pause().min(MAX_ZEROS_PAUSE));
+            }
         }
         disk::sync_dir(&*self.env.disk, &self.folder)
-    }
-
-    /// Runs when the timer of a pass expires, so that no entry stays live for long.
-    pub(super) fn tick(&self) {
-        self.state.lock().is_tick_due = false;
-        self.pass_all_files();
-    }
-
-    /// Closes the current file, and begins a pass.
-    fn pass_all_files(&self) {
-        self.close_file(&mut self.writer.lock());
-        self.jobs.pass.request();
-    }
-
-    /// Once the process has run out of descriptors, limits the unsynced logs to an eighth of them, and has all logs synced. Their
-    /// segments can then be closed. Connections take up to three quarters, so an eighth stays for other files.
-    pub(super) fn release_descriptors(&self) {
-        let files = self.env.disk.kept().map(|kept| &kept.files);
-        let Some(files) = files.filter(|files| dlog_disk::has_run_short(files)) else {
-            return;
-        };
-        let max_logs = files.most() / 4;
-        if self.unsynced_logs.lower_to(max_logs) {
-            tracing::warn!(
-                event = "journal_limited",
-                max_logs,
-                "out of open files: fewer partitions use the journal until the next start; raise `ulimit -n`, or LimitNOFILE= of the service"
-            );
-            self.pass_all_files();
-        }
-    }
-
-    /// Syncs the logs of the closed files, and has the files freed.
-    pub(super) fn pass(&self) {
-        self.sync_logs();
-        self.jobs.prepare.request();
-        if self.state.lock().files.needs_pass() {
-            self.jobs.pass.request();
-        }
-    }
-
-    /// Syncs the logs of the closed and the held files. Files whose logs are all synced become free.
-    pub(super) fn sync_logs(&self) {
-        let _passing = self.passing.lock();
-        let streams = {
-            let mut state = self.state.lock();
-            // The files are the proof of the damage until the owner has accepted the loss.
-            if state.damage.is_some() {
-                return;
-            }
-            state.files.begin_pass()
-        };
-        let (next, failed) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
-        let sync_next = || {
-            while let Some(stream) = streams.get(next.fetch_add(1, Ordering::Relaxed)) {
-                if !sync(stream) {
-                    failed.lock().insert(Arc::as_ptr(stream).addr());
-                }
-            }
-        };
-        let threads = streams.len().min(PASS_THREADS);
-        self.env
-            .threads
-            .side_by_side(threads, "dlog-pass", sync_next);
-        let failed = failed.into_inner();
-        let has_failed = |stream: &Arc<Stream>| failed.contains(&Arc::as_ptr(stream).addr());
-        self.state.lock().files.end_pass(has_failed);
     }
 
     /// Has the write-back of a range begin in the background, so that the next pass causes no burst.
@@ -311,17 +247,9 @@ impl JournalCore {
         } in wanted
         {
             if let Some(log) = log.upgrade() {
+                self.env.flusher.pacer().spend(range.end - range.start);
                 log.start_write_back(segment, range);
             }
         }
     }
-}
-
-/// Syncs the segments of a stream. Returns whether its entries are no longer needed.
-fn sync(stream: &Stream) -> bool {
-    if stream.is_released() || is_planted(JournalFault::FreedBeforeSync) {
-        return true;
-    }
-    let is_synced = stream.log().is_some_and(|log| log.sync_journaled().is_ok());
-    is_synced || is_planted(JournalFault::FreedForOfflineLog)
 }

@@ -102,6 +102,7 @@ pub(super) struct Meter<'a> {
 
 impl CompactionMeter for Meter<'_> {
     fn spent(&self, bytes: u64) -> Duration {
+        self.node.env.flusher.pacer().spend(bytes);
         let (wait, allowed) = self.pace.spent(self.node, bytes, self.is_behind);
         self.reads_ahead
             .store(reads_ahead(allowed), Ordering::Relaxed);

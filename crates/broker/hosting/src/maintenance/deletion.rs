@@ -24,6 +24,9 @@ use crate::state::HostState;
 /// Number of folders that are removed before other work gets its turn.
 const FOLDERS_AT_ONCE: usize = 32;
 
+/// For the pacer, the removal of a directory or of a segment costs as much as writing this many bytes.
+pub(super) const REMOVAL_COST_BYTES: u64 = 32 << 10;
+
 /// Renames the folders of a topic whose deletion is durable, and plans their removal.
 pub fn retire_topic(state: &HostState, topic: &Arc<TopicImage>) {
     let data_dir = &state.config.data_dir;
@@ -142,7 +145,13 @@ fn remove_topic(state: &HostState, topic: Arc<TopicImage>, from: usize) {
     let forgotten = match removed {
         Ok(()) if next < topic.partitions.len() => {
             let rest = Leftover::Topic(topic, next);
-            state.deletions.add(Instant::now(), rest);
+            let pacer = state.env.flusher.pacer();
+            pacer.spend(FOLDERS_AT_ONCE as u64 * REMOVAL_COST_BYTES);
+            let mut at = Instant::now();
+            if !state.guard.level().needs_space() {
+                at += pacer.pause();
+            }
+            state.deletions.add(at, rest);
             return;
         }
         // A power loss must not bring back folders that the metadata have forgotten.

@@ -224,6 +224,8 @@ fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Op
     let segment_ms = match state.remote.apply_retention(partition, log, now_ms) {
         Ok(report) => {
             if report.segments > 0 {
+                let cost_bytes = report.segments as u64 * deletion::REMOVAL_COST_BYTES;
+                state.env.flusher.pacer().spend(cost_bytes);
                 tracing::info!(topic = %partition.topic, partition = partition.index, segments = report.segments, bytes = report.bytes, "old segments deleted");
             }
             report.next_ms

@@ -121,6 +121,7 @@ async fn run_pass(state: &HostState, mut progress: Progress) -> u64 {
                 }
             };
             total_bytes += bytes;
+            state.env.flusher.pacer().spend(bytes);
             if saved_at.elapsed() >= SAVE_INTERVAL {
                 (progress.next, saved_at) = (Some((key, scrub.resume_offset())), Instant::now());
                 state_file::save(state, FILE, &progress).await;

@@ -5,6 +5,7 @@ mod crashes;
 mod damage;
 mod flushes;
 mod node;
+mod passes;
 mod previews;
 mod threads;
 

@@ -184,10 +184,18 @@ impl Node {
         }
     }
 
-    /// Lets the timer of a pass expire.
+    /// Lets the timer of a pass expire, and then its pauses.
     pub(super) fn pass(&self) {
         self.scheduler.advance(PASS_INTERVAL);
         self.scheduler.settle();
+        while self.is_in_pass() {
+            self.scheduler.advance(Duration::from_millis(1));
+            self.scheduler.settle();
+        }
+    }
+
+    pub(super) fn is_in_pass(&self) -> bool {
+        self.journal.core.passing.lock().current.is_some()
     }
 }
 
