@@ -23,6 +23,7 @@ mod net;
 pub mod places;
 mod random;
 pub mod release;
+pub mod run_queue;
 mod system;
 pub mod task;
 pub mod tls;

@@ -1,16 +1,49 @@
 //! All that depends on the operating system. The feature `portable` selects the portable form on Linux too.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
-pub(crate) use linux::{SENDS_FILES, send, send_file};
+pub(crate) use linux::{Event, SENDS_FILES, send, send_file};
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
-pub(crate) use portable::{SENDS_FILES, send, send_file};
+pub(crate) use portable::{Event, SENDS_FILES, send, send_file};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux {
     use std::io::{self, IoSlice};
-    use std::os::fd::{AsFd, BorrowedFd};
+    use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+    use std::task::{Context, Poll};
 
+    use rustix::event::{EventfdFlags, eventfd};
     use rustix::net::{SendAncillaryBuffer, SendFlags};
+    use tokio::io::Interest;
+    use tokio::io::unix::AsyncFd;
+    use tokio::runtime::Handle;
+
+    /// Wakes a task through the I/O driver of its runtime.
+    pub struct Event(AsyncFd<OwnedFd>);
+
+    impl Event {
+        /// `None` if the system has no such events, or no descriptor is free.
+        #[expect(unsafe_code, reason = "Tokio has no safe way to watch an eventfd")]
+        pub fn new(runtime: &Handle) -> Option<Self> {
+            let descriptor = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()?;
+            let _entered = runtime.enter();
+            // SAFETY: an `OwnedFd` keeps its descriptor open until it is dropped, and nothing replaces it.
+            let registered =
+                unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) };
+            registered.ok().map(Self)
+        }
+
+        /// Wakes the watching task. Returns `false` on failure.
+        pub fn signal(&self) -> bool {
+            rustix::io::write(&self.0, &1_u64.to_ne_bytes()).is_ok()
+        }
+
+        /// Has the next signal wake this task. Each write is a new edge for epoll, so the 64-bit counter is never read.
+        pub fn watch(&self, context: &mut Context<'_>) {
+            while let Poll::Ready(Ok(mut readiness)) = self.0.poll_read_ready(context) {
+                readiness.clear_ready();
+            }
+        }
+    }
 
     /// Whether [`send_file`] works.
     pub const SENDS_FILES: bool = true;
@@ -44,6 +77,20 @@ mod portable {
     use std::os::fd::{AsFd, BorrowedFd};
 
     pub const SENDS_FILES: bool = false;
+
+    pub struct Event;
+
+    impl Event {
+        pub fn new(_: &tokio::runtime::Handle) -> Option<Self> {
+            None
+        }
+
+        pub fn signal(&self) -> bool {
+            false
+        }
+
+        pub fn watch(&self, _: &mut std::task::Context<'_>) {}
+    }
 
     /// A closed connection gives an error, and no `SIGPIPE`. Rust programs ignore that signal. On macOS, TCP sockets also have
     /// `SO_NOSIGPIPE` from their creation, or from their listener.

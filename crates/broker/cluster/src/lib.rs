@@ -76,6 +76,7 @@ use dlog_broker_node::identity::Identity;
 use dlog_broker_node::settings::Settings;
 use dlog_client::{ClientError, Connection};
 use dlog_controller::{ChangeError, Controller, Transport, VoterId};
+use dlog_env::run_queue::RunQueue;
 use dlog_env::{Env, Random};
 use dlog_metadata::{BrokerImage, BrokerLife, MetadataImage};
 use futures_util::future::{BoxFuture, join_all};
@@ -152,6 +153,9 @@ pub struct Cluster {
     pub tally: Arc<notices::Tally>,
     /// The last read of `catch_up`.
     pub(crate) last_read: read_index::LastRead,
+    /// Runs the connections and the replication of this node on one worker while the load is light.
+    #[doc(hidden)]
+    pub run_queue: RunQueue,
     /// Cancelled when this node begins to stop.
     pub stopping: CancellationToken,
 }
@@ -175,6 +179,7 @@ impl Cluster {
             identity,
             random: process.random.clone(),
             stores: process.stores.clone(),
+            run_queue: RunQueue::start(&tokio::runtime::Handle::current()),
             seeds,
             relocations,
             serves: AtomicBool::new(false),

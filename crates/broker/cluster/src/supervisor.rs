@@ -451,6 +451,10 @@ async fn watch_leader_process(cluster: &Cluster) {
     // The last leader that was connected, with its address.
     let mut connected = None;
     loop {
+        cluster
+            .controller
+            .until_leader(|now| now != Some(own))
+            .await;
         let leader = cluster.controller.leader().filter(|leader| *leader != own);
         let address = leader.and_then(|leader| cluster.peer_address(leader));
         let (Some(leader), Some(address)) = (leader, address) else {

@@ -44,8 +44,10 @@ pub(super) fn start(replication: &Arc<Replication>, node: NodeId) -> Arc<Upstrea
         json_only_in: None,
         pause: FIRST_RETRY_PAUSE,
     };
-    replication.node.runtime.spawn(boxed(fetcher.run(orders)));
-    replication.node.runtime.spawn(boxed(reporter.run()));
+    for task in [boxed(fetcher.run(orders)), boxed(reporter.run())] {
+        let runtime = &replication.node.runtime;
+        runtime.spawn(replication.cluster.run_queue.adopt(task));
+    }
     upstream
 }
 
@@ -139,8 +141,11 @@ impl Reporter {
                 result = &mut wait => return Ok(result),
                 report = self.next_report() => writer.send(&report).await?,
             }
-            // One flush completes many partitions, one after the other. The remaining ones should share a report.
-            tokio::task::yield_now().await;
+            // One flush completes many partitions, one after the other. The remaining ones should share a report. A yield
+            // wakes another worker, so a single report does without.
+            if !self.messages.is_empty() {
+                tokio::task::yield_now().await;
+            }
         }
     }
 

@@ -302,8 +302,8 @@ fn admit_at(
     let info = Arc::new(entry.info(state.connections.next_id(), peer, stop.child_token()));
     info.meter.time.follow(state.image().security());
     let gate_entry = add_to_gate(&state.cluster.gate, &stream, info.clone());
-    let (state, closers) = (state.clone(), tasks.clone());
-    tasks.spawn(boxed(async move {
+    let (run_queue, state, closers) = (&state.cluster.run_queue, state.clone(), tasks.clone());
+    tasks.spawn(run_queue.adopt(boxed(async move {
         state.metrics.connection_opened();
         state.clients.add(&info);
         let opened = entry.open(&state, &info, stream, &closers).await;
@@ -330,7 +330,7 @@ fn admit_at(
         drop(gate_entry);
         drop(permit);
         log_end(&state, &info, &ended);
-    }));
+    })));
 }
 
 fn note_refusal(state: &BrokerState, peer: SocketAddr, limit: &str) {

@@ -28,10 +28,10 @@ use bytes::Bytes;
 use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply};
 use dlog_broker_node::partitions::{TopicRef, TopicSettings};
+use dlog_env::run_queue::block_in_place;
 use dlog_protocol::{ProtocolError, RawRequest};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ProduceRequest, TopicName};
-use tokio::runtime::{Handle, RuntimeFlavor};
 use uuid::Uuid;
 
 use append::{Clearance, Produced};
@@ -150,15 +150,6 @@ fn produce(
     })))
 }
 
-/// Runs work that compresses or decompresses and may take long. The other tasks of this worker thread move to
-/// another one. This task waits, so the appends of its connection stay in order.
-fn without_holding_up_others<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
-    }
-}
-
 /// Checks a batch against the rules of its topic.
 fn check_batch(
     records: Option<Bytes>,
@@ -168,9 +159,11 @@ fn check_batch(
 ) -> Result<Checked, BatchRefusal> {
     let may_take_long = check::may_take_long(records.as_ref(), settings, now_ms);
     let checking = || check::check(records, version, settings, now_ms);
-    match may_take_long {
-        true => without_holding_up_others(checking),
-        false => checking(),
+    if may_take_long {
+        // This task waits, so the appends of its connection stay in order.
+        block_in_place(checking)
+    } else {
+        checking()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The wait of a request between its appends and its answer.
 //!
 //! *A request waits at one append at a time: the last one that is unfinished.* The earlier ones have usually finished by then, and
-//! cost one poll each. So a request wakes once for its flush, and once more if it waits for followers.
+//! cost one poll each. So a request wakes once for its commit, and with several replicated appends once more for its flush.
 //!
 //! Each append is polled before the answer. That requests its flush if the append did not, as after a change of the flush policy.
 

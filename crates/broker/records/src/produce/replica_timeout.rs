@@ -1,11 +1,18 @@
 //! How long a producer waits for other replicas.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use dlog_broker_node::partitions::Partition;
 use dlog_storage::{Acknowledged, StorageError};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
+
+/// The shortest interval at which a request checks whether its timeout has begun.
+const MIN_FLUSH_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Interval at which a request whose timeout is over checks whether it still waits for followers.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,6 +25,18 @@ pub(super) struct ReplicaTimeout {
     flushes: Vec<Acknowledged>,
     /// When the last of them finished.
     flushed_at: Option<Instant>,
+    /// The waker of the last remaining flush.
+    stopwatch: Option<Arc<Stopwatch>>,
+}
+
+/// A waker that only notes the time. The request cannot finish before a follower has reported, so its own flush need not wake it.
+#[derive(Default)]
+struct Stopwatch(Mutex<Option<Instant>>);
+
+impl Wake for Stopwatch {
+    fn wake(self: Arc<Self>) {
+        *self.0.lock() = Some(Instant::now());
+    }
 }
 
 impl ReplicaTimeout {
@@ -26,6 +45,7 @@ impl ReplicaTimeout {
             timeout,
             flushes: Vec::new(),
             flushed_at: None,
+            stopwatch: None,
         }
     }
 
@@ -34,10 +54,11 @@ impl ReplicaTimeout {
         self.flushes.push(flush);
     }
 
-    /// Time at which this node had flushed the appends that other replicas must have; `None` if the request did not wait for
-    /// that.
-    pub(super) fn flushed_at(&self) -> Option<Instant> {
-        self.flushed_at
+    /// Time at which this node had flushed the appends that other replicas must have; `None` if it has not, or the request did not
+    /// wait for other replicas.
+    pub(super) fn flushed_at(&mut self) -> Option<Instant> {
+        self.stopwatch.as_ref()?;
+        self.poll_last_flush()
     }
 
     /// Waits until all in-sync replicas have an append; `None` when they take too long.
@@ -46,13 +67,25 @@ impl ReplicaTimeout {
         partition: &Partition,
         mut committed: impl Future<Output = Result<(), StorageError>> + Unpin,
     ) -> Option<Result<(), StorageError>> {
-        let flushed_at = tokio::select! {
-            biased;
-            flushed_at = self.flushed() => flushed_at,
-            // It failed: for example, another node leads by now.
-            result = &mut committed => return Some(result),
+        // The stopwatch can follow only one flush.
+        while let [_, .., flush] = &mut self.flushes[..] {
+            tokio::select! {
+                biased;
+                // If it fails, the append fails with the same error.
+                _ = flush => self.flushes.pop(),
+                result = &mut committed => return Some(result),
+            };
+        }
+        let mut until = loop {
+            if let Some(flushed_at) = self.poll_last_flush() {
+                break flushed_at + self.timeout;
+            }
+            // A timeout that begins later cannot end before this time.
+            let check_at = Instant::now() + self.timeout.max(MIN_FLUSH_CHECK_INTERVAL);
+            if let Ok(result) = timeout_at(check_at, &mut committed).await {
+                return Some(result);
+            }
         };
-        let mut until = flushed_at + self.timeout;
         loop {
             match timeout_at(until, &mut committed).await {
                 Ok(result) => return Some(result),
@@ -63,12 +96,17 @@ impl ReplicaTimeout {
         }
     }
 
-    async fn flushed(&mut self) -> Instant {
-        while let Some(flush) = self.flushes.last_mut() {
-            // If it fails, the append fails with the same error.
-            let _ = flush.await;
-            self.flushes.pop();
+    /// Returns the time at which the only remaining flush finished, or `None` while it runs.
+    fn poll_last_flush(&mut self) -> Option<Instant> {
+        if self.flushed_at.is_none() {
+            let stopwatch = self.stopwatch.get_or_insert_default();
+            let waker = Waker::from(stopwatch.clone());
+            let mut context = Context::from_waker(&waker);
+            let is_running = |flush: &mut Acknowledged| flush.poll_unpin(&mut context).is_pending();
+            if !self.flushes.last_mut().is_some_and(is_running) {
+                self.flushed_at = Some(stopwatch.0.lock().unwrap_or_else(Instant::now));
+            }
         }
-        *self.flushed_at.get_or_insert_with(Instant::now)
+        self.flushed_at
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dlog_broker_context::Context;
 use dlog_broker_node::partitions::HostedTopic;
+use dlog_env::run_queue::block_in_place;
 use dlog_storage::record::{Batch, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 
 use super::check::{BatchRefusal, Checked};
 use super::refusals::Refusals;
-use super::{Place, check_batch, named, without_holding_up_others};
+use super::{Place, check_batch, named};
 
 /// The longest wait of a request for the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +85,7 @@ async fn verdict(
         Compression::None => (unpacking()?, None),
         _ => {
             let permit = ctx.state.unpacked_batches.reserve().await;
-            (without_holding_up_others(unpacking)?, permit)
+            (block_in_place(unpacking)?, permit)
         }
     };
     let registry = ctx.state.registry.get();

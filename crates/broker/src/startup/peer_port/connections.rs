@@ -88,14 +88,18 @@ impl PeerPort {
             newest.push_front(displaced.clone().drop_guard());
             let connections = shared.clone();
             let connection = PeerConnection::new(peer, number);
-            shared.tasks.spawn(boxed(async move {
+            let serving = boxed(async move {
                 tokio::select! {
                     biased;
                     () = connections.serve(stream, connection, &displaced) => {}
                     () = connections.stop.cancelled() => {}
                 }
                 drop(place);
-            }));
+            });
+            shared.tasks.spawn(match shared.port.cluster.get() {
+                Some(cluster) => cluster.run_queue.adopt(serving),
+                None => serving,
+            });
         }
     }
 }
