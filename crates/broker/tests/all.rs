@@ -38,6 +38,7 @@ mod replication;
 mod restores;
 mod retention;
 mod server;
+mod sessionless_fetches;
 mod share_as_kafka;
 mod share_groups;
 mod streams_groups;

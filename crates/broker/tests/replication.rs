@@ -24,7 +24,7 @@ use kafka_protocol::messages::create_topics_request::{
 use kafka_protocol::messages::fetch_request::ReplicaState;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
-    MetadataRequest, UnregisterBrokerRequest,
+    FetchRequest, MetadataRequest, UnregisterBrokerRequest,
 };
 use uuid::Uuid;
 
@@ -562,6 +562,69 @@ async fn a_follower_gets_records_until_it_asks_for_the_offset_after_them() {
             .count();
         assert_eq!((response.error_code, count), (0, expected), "{epoch}");
     }
+}
+
+/// With one worker, the load never counts as high.
+#[tokio::test]
+async fn a_follower_with_credits_gets_each_small_append_without_another_request() {
+    use dlog_broker_hosting::replication::stream::{
+        CONTINUED_TAG, CREDITS_TAG, MAX_CONTINUED_BYTES, NEXT_OFFSET_TAG,
+    };
+    // Only a replicated log notifies followers. The test fetches with the leader's id, which displaces no real follower.
+    let nodes = Nodes::start(2).await;
+    let mut client = nodes.client(0).await;
+    create_on(&mut client, &[nodes.id(0), nodes.id(1)]).await;
+    let id = client.topic(TOPIC).await;
+    let node = BrokerId(nodes.id(0));
+    let mut client = Client::connect((nodes.node(0).address().ip(), 9093).into()).await;
+    let large = "x".repeat(MAX_CONTINUED_BYTES);
+    // The appends of each stream. The first one uses up its credits, and a large record ends the second one.
+    let streams: [&[&str]; 3] = [&["a", "b", "c"], &["d", &large], &["e", "f", "g"]];
+    let (mut session_id, mut end) = (0, 0);
+    for (epoch, values) in (0..).zip(streams) {
+        commit(&nodes, values[0]).await;
+        let request = fetch_request(TOPIC, id, 0, end)
+            .with_replica_state(ReplicaState::default().with_replica_id(node))
+            .with_max_wait_ms(300_000)
+            .with_session_id(session_id)
+            .with_session_epoch(epoch)
+            .with_unknown_tagged_field(CREDITS_TAG, 2_i32.to_be_bytes().to_vec().into());
+        let correlation_id = client.send(17, &request).await;
+        for (number, value) in values.iter().enumerate() {
+            if number > 0 {
+                commit(&nodes, value).await;
+            }
+            let mut response = client.receive::<FetchRequest>(17, correlation_id).await;
+            session_id = response.session_id;
+            let partition = response.responses.remove(0).partitions.remove(0);
+            assert_eq!(
+                records(partition.records.unwrap()),
+                [(end, value.to_string())]
+            );
+            end += 1;
+            let is_continued = number + 1 < values.len();
+            let tags = &response.unknown_tagged_fields;
+            assert_eq!(tags.contains_key(&CONTINUED_TAG), is_continued, "{value}");
+            let next_offset = partition.unknown_tagged_fields.get(&NEXT_OFFSET_TAG);
+            let expected = is_continued.then(|| end.to_be_bytes().to_vec());
+            assert_eq!(next_offset.map(|it| it.to_vec()), expected);
+        }
+    }
+}
+
+/// A response ends with its segment, although the leader expects it to reach the end of the log. A follower that did not end such
+/// a stream would wait 5 s for each segment.
+#[tokio::test]
+async fn a_follower_catches_up_across_many_small_segments() {
+    let mut nodes = Nodes::start(1).await;
+    create(&mut nodes.client(0).await, &[("segment.ms", "1")]).await;
+    while log(&nodes, 0).segment_count() < 30 {
+        commit(&nodes, "small").await;
+    }
+    nodes.grow().await;
+    nodes.grow().await;
+    until_in_sync(&nodes, 3).await;
+    until_equal(&nodes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

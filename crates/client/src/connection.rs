@@ -33,10 +33,11 @@ use crate::BoxFuture;
 use crate::error::{ClientError, Result};
 use crate::login::{self, ClientLogin, Credentials};
 use crate::requests::{Head, Requests};
+use crate::responses::Responses;
 use crate::tokens::CLUSTER_TAG;
 
 /// The reason for closing a connection after a time-out.
-const ANSWER_TIMED_OUT: &str = "a request timed out";
+pub(crate) const ANSWER_TIMED_OUT: &str = "a request timed out";
 
 /// A connection to a broker.
 pub struct Connection {
@@ -345,6 +346,31 @@ impl Connection {
         })
     }
 
+    /// Sends a prepared request that has up to `count` responses. Send no other request until the last one has arrived. For the broker.
+    ///
+    /// # Errors
+    /// [`ClientError::Disconnected`], or [`ClientError::Timeout`] if the queue stays full.
+    #[doc(hidden)]
+    pub async fn submit_for_several<R: Request>(
+        &self,
+        request: &EncodedRequest<R>,
+        count: usize,
+    ) -> Result<Responses> {
+        let (api, head) = (api_of::<R>(), |id| request.head(id));
+        let queueing = self
+            .requests
+            .submit_for_several(&head, request.body(), count);
+        let Ok(frames) = transfer::timeout(self.timeout, queueing).await else {
+            self.requests.close(ANSWER_TIMED_OUT);
+            return Err(timed_out(api, self.address(), self.timeout));
+        };
+        Ok(Responses {
+            requests: self.requests.clone(),
+            api,
+            frames: frames?,
+        })
+    }
+
     /// As [`Connection::call_prepared`], but decodes the answer with `read`, which gets the frame without its length prefix.
     ///
     /// # Errors
@@ -526,7 +552,7 @@ fn api_with(key: i16) -> ApiKey {
     ApiKey::try_from(key).unwrap_or(ApiKey::ApiVersions)
 }
 
-fn timed_out(api: ApiKey, address: &str, patience: Duration) -> ClientError {
+pub(crate) fn timed_out(api: ApiKey, address: &str, patience: Duration) -> ClientError {
     ClientError::Timeout {
         address: address.to_owned(),
         api,

@@ -30,6 +30,8 @@ mod producer;
 mod quotas;
 mod ranges;
 mod requests;
+#[doc(hidden)]
+pub mod responses;
 mod share_consumer;
 mod streams_groups;
 mod throttle;

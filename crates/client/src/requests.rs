@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dlog_env::task::boxed;
 use dlog_env::transfer::{TimeLimit, Transfer, send_time};
-use dlog_env::{ReadHalf, WriteHalf, box_halves, tls};
+use dlog_env::{ReadHalf, WriteHalf, box_halves, run_queue, tls};
 use dlog_protocol::ProtocolError;
 use dlog_protocol::client::{EncodedRequest, HEAD_BYTES, decode_response};
 use dlog_protocol::frame::{PREFIX_BYTES, frame_len, other_protocol};
@@ -60,9 +60,16 @@ struct Pending {
 /// A caller that waits for an answer.
 struct Caller {
     correlation: i32,
-    answer: oneshot::Sender<Bytes>,
+    recipient: Recipient,
     request_bytes: usize,
     time_limit: Option<TimeLimit>,
+}
+
+/// The channel for the frames of a caller.
+enum Recipient {
+    One(oneshot::Sender<Bytes>),
+    /// The caller stays in the queue until the response to a later request arrives.
+    Several(mpsc::Sender<Bytes>),
 }
 
 impl Pending {
@@ -75,6 +82,23 @@ impl Pending {
         let caller = self.queue.pop_front()?;
         self.unanswered_bytes -= caller.request_bytes;
         Some(caller)
+    }
+
+    /// Takes the recipient of a response. `None` if no caller expects it.
+    fn recipient_of(&mut self, correlation: i32) -> Option<Recipient> {
+        loop {
+            let caller = self.queue.front()?;
+            let is_expected = caller.correlation == correlation;
+            match &caller.recipient {
+                Recipient::Several(frames) if is_expected => {
+                    return Some(Recipient::Several(frames.clone()));
+                }
+                Recipient::Several(_) => drop(self.pop()),
+                Recipient::One(_) => {
+                    return is_expected.then(|| self.pop())?.map(|it| it.recipient);
+                }
+            }
+        }
     }
 
     /// Excludes the time in which an answer arrived from all limits, because the other answers wait behind it.
@@ -147,8 +171,8 @@ impl Requests {
         let (outgoing, queue) = mpsc::channel(QUEUE);
         let (reading, writing) = box_halves((reading, writing));
         let tasks = [
-            tokio::spawn(boxed(write(writing, queue, waiting.clone()))).abort_handle(),
-            tokio::spawn(boxed(read(BufReader::new(reading), waiting.clone()))).abort_handle(),
+            run_queue::spawn(boxed(write(writing, queue, waiting.clone()))).abort_handle(),
+            run_queue::spawn(boxed(read(BufReader::new(reading), waiting.clone()))).abort_handle(),
         ];
         Self {
             address: address.to_owned(),
@@ -266,6 +290,32 @@ impl Requests {
 
     async fn send(&self, head: Head<'_>, body: Bytes) -> Result<oneshot::Receiver<Bytes>> {
         let (caller, answer) = oneshot::channel();
+        self.send_for(Recipient::One(caller), head, body).await?;
+        Ok(answer)
+    }
+
+    /// Queues a request that has up to `count` responses. Returns the channel for their frames.
+    pub(crate) async fn submit_for_several(
+        &self,
+        head: Head<'_>,
+        body: &Bytes,
+        count: usize,
+    ) -> Result<mpsc::Receiver<Bytes>> {
+        let (caller, frames) = mpsc::channel(count);
+        let _turn = self.turn.read().await;
+        self.send_for(Recipient::Several(caller), head, body.clone())
+            .await?;
+        Ok(frames)
+    }
+
+    /// Replaces the time limit of the newest request.
+    pub(crate) fn set_last_time_limit(&self, time_limit: TimeLimit) {
+        if let Some(caller) = self.waiting.lock().queue.back_mut() {
+            caller.time_limit = Some(time_limit);
+        }
+    }
+
+    async fn send_for(&self, recipient: Recipient, head: Head<'_>, body: Bytes) -> Result<()> {
         // Reserve the place in the channel first: frames must be sent in the order in which callers are
         // queued, or answers would go to the wrong caller.
         let Ok(room) = self.outgoing.reserve().await else {
@@ -279,7 +329,7 @@ impl Requests {
         let correlation = self.next_correlation_id();
         waiting.push(Caller {
             correlation,
-            answer: caller,
+            recipient,
             request_bytes: body.len(),
             time_limit: TimeLimit::current(),
         });
@@ -288,7 +338,7 @@ impl Requests {
             body,
             written: None,
         });
-        Ok(answer)
+        Ok(())
     }
 
     /// Ends the connection, with this reason for the callers.
@@ -369,15 +419,16 @@ async fn read(mut stream: impl AsyncBufRead + Unpin, waiting: Waiting) {
                 let Some(&correlation) = frame.first_chunk::<4>() else {
                     break "a response is too short".into();
                 };
-                let caller = {
+                let recipient = {
                     let mut waiting = waiting.lock();
                     waiting.advice = "";
-                    waiting.pop()
+                    waiting.recipient_of(i32::from_be_bytes(correlation))
                 };
-                match caller {
-                    Some(caller) if caller.correlation == i32::from_be_bytes(correlation) => {
-                        // Ignore the error: the caller may have stopped waiting.
-                        let _ = caller.answer.send(frame);
+                // A closed channel is no error: the caller may have stopped waiting.
+                match recipient {
+                    Some(Recipient::One(caller)) => drop(caller.send(frame)),
+                    Some(Recipient::Several(caller)) if caller.capacity() > 0 => {
+                        drop(caller.try_send(frame));
                     }
                     _ => break "a response arrived without a request".into(),
                 }

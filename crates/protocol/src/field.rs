@@ -140,11 +140,13 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Four bytes.
+    #[inline]
     pub fn i32(&mut self, field: &'static str) -> Result<i32> {
         Ok(i32::from_be_bytes(self.array(field)?))
     }
 
     /// Eight bytes.
+    #[inline]
     pub fn i64(&mut self, field: &'static str) -> Result<i64> {
         Ok(i64::from_be_bytes(self.array(field)?))
     }
@@ -286,6 +288,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Ends a struct: skips its tagged fields.
+    #[inline]
     pub fn end(&mut self) -> Result<()> {
         self.tagged(|_, _| Ok(()))
     }

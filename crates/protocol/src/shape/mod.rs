@@ -134,16 +134,7 @@ impl<'a> Walk<'a> {
             Kind::Fixed(len) => self.reader.raw(*len, name).map(|_| true)?,
             Kind::String => self.reader.opt_text(name)?.is_some(),
             Kind::Bytes => self.reader.opt_bytes(name)?.is_some(),
-            Kind::Array(element) => match self.reader.opt_count(self.min_len(element), name)? {
-                Some(count) => {
-                    self.count(count)?;
-                    for _ in 0..count {
-                        self.kind(element, false, name)?;
-                    }
-                    true
-                }
-                None => false,
-            },
+            Kind::Array(element) => self.array(element, name)?,
             Kind::Struct(_) if nullable && self.reader.i8(name)? == -1 => false,
             Kind::Struct(fields) => self.fields(fields).map(|()| true)?,
         };
@@ -152,6 +143,32 @@ impl<'a> Walk<'a> {
         } else {
             Err(FieldError::Null { field: name })
         }
+    }
+
+    /// Returns `false` for null.
+    fn array(&mut self, element: &Kind, name: &'static str) -> Result<bool, FieldError> {
+        let min_len = self.min_len(element);
+        let Some(count) = self.reader.opt_count(min_len, name)? else {
+            return Ok(false);
+        };
+        self.count(count)?;
+        // A fetch may name thousands of partitions. Such elements are skipped whole unless they have tagged fields.
+        let is_fixed = count > 1 && self.is_struct_of_numbers(element);
+        for _ in 0..count {
+            let last = is_fixed.then(|| self.reader.rest().get(min_len.checked_sub(1)?));
+            match last.flatten() {
+                Some(tags) if *tags == 0 || !self.reader.is_flexible() => {
+                    self.reader.raw(min_len, name)?;
+                }
+                _ => self.kind(element, false, name)?,
+            }
+        }
+        Ok(true)
+    }
+
+    fn is_struct_of_numbers(&self, kind: &Kind) -> bool {
+        let is_number = |field: &Field| matches!(field.kind, Kind::Fixed(_));
+        matches!(kind, Kind::Struct(fields) if fields.iter().all(|it| is_number(it) || !it.is_plain(self.version)))
     }
 
     fn field(&mut self, field: &Field) -> Result<(), FieldError> {

@@ -1,10 +1,12 @@
-//! The last fetches of a connection, for the search for the cause of a lag.
+//! The last fetches of a connection: its implicit fetch session or open stream, and notes for the search for the cause of a lag.
 //!
-//! *A fetch costs two atomic operations and one reading of the clock.* Positions are noted only for a minute after a question about this client.
+//! *The notes cost a fetch two atomic operations and one reading of the clock.* Positions are noted only for a minute after a question about this client.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
+use dlog_broker_hosting::reads::follower_sessions::FollowerFetch;
+use dlog_broker_hosting::reads::implicit_session::ImplicitSession;
 use dlog_view::why::{FetchPosition, Fetcher};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -22,7 +24,12 @@ pub struct FetchNotes {
     throttled_ms: AtomicI64,
     watched_until_ms: AtomicI64,
     watch: Mutex<Watch>,
+    implicit_session: Mutex<Option<Box<ImplicitSession>>>,
+    stream: Mutex<Option<FollowerFetch>>,
 }
+
+// `FetchNotes` is public and unwind safe. A fetch takes a session out while it changes it.
+impl std::panic::UnwindSafe for FetchNotes {}
 
 #[derive(Debug, Default)]
 struct Watch {
@@ -40,13 +47,44 @@ impl FetchNotes {
         }
     }
 
+    /// Takes the implicit session of the connection, or begins one. The first fetch gets none, because many tools send only one.
+    pub fn take_implicit_session(&self) -> Option<Box<ImplicitSession>> {
+        let has_fetched = self.answered_ms.load(Relaxed) > 0;
+        has_fetched.then(|| self.implicit_session.lock().take().unwrap_or_default())
+    }
+
+    /// Keeps an implicit session for the next fetch. `None` ends the session.
+    pub fn keep_implicit_session(&self, session: Option<Box<ImplicitSession>>) {
+        *self.implicit_session.lock() = session;
+    }
+
+    /// Keeps the fetch of a follower whose response is continued. The connection then executes the same request again.
+    pub fn keep_stream(&self, fetch: FollowerFetch) {
+        *self.stream.lock() = Some(fetch);
+    }
+
+    /// Whether the last request needs a further response.
+    pub fn has_stream(&self) -> bool {
+        self.stream.lock().is_some()
+    }
+
+    /// Takes the fetch that needs a further response.
+    pub fn take_stream(&self) -> Option<FollowerFetch> {
+        self.stream.lock().take()
+    }
+
+    /// Whether the positions of the connection are noted.
+    pub fn is_watched(&self) -> bool {
+        self.watched_until_ms.load(Relaxed) != 0
+    }
+
     /// Notes the topic, partition and offset of each position of a fetch, if the connection is watched.
     pub fn asked(
         &self,
         clock: impl FnOnce() -> i64,
         positions: impl Iterator<Item = (Uuid, i32, i64)>,
     ) {
-        if self.watched_until_ms.load(Relaxed) == 0 {
+        if !self.is_watched() {
             return;
         }
         let now_ms = clock();

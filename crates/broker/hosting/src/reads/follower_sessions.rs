@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use dlog_broker_node::partitions::{
     Commits, FetchNotice, Notified, PartitionKey, Slot, SlotQueue, Slots,
@@ -14,13 +15,15 @@ use dlog_broker_node::partitions::{
 use dlog_storage::ReadLimit;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::Instant;
 
 use super::held_files::HeldFiles;
 use super::read::{FetchedPartition, Target};
 use super::wanted::{TopicKey, Wanted};
-use crate::replication::Side;
+use crate::replication::stream::MAX_CONTINUED_BYTES;
+use crate::replication::{Compacted, Side};
 use crate::state::HostState;
 
 /// The sessions of followers, by their nodes.
@@ -52,6 +55,18 @@ pub struct Session {
     pub answer_now: bool,
 }
 
+/// A fetch of a follower that needs a further response.
+#[derive(Debug)]
+pub struct FollowerFetch {
+    pub session: OwnedMutexGuard<Session>,
+    pub session_id: i32,
+    pub max_bytes: usize,
+    /// The longest wait for each response.
+    pub max_wait: Duration,
+    /// The number of responses that may follow the next one.
+    pub credits: usize,
+}
+
 /// A partition that a follower copies.
 #[derive(Debug)]
 struct CopiedPartition {
@@ -60,6 +75,8 @@ struct CopiedPartition {
     told: Notified,
     /// The end of the log at the last look.
     seen_end: i64,
+    /// Whether the records of the last look presumably reach `seen_end`. They do not if a segment ends before it.
+    has_read_to_end: bool,
     /// The throttle of replication allows no more records of the partition until then.
     throttled_until: Option<Instant>,
     /// The next answer must contain the partition, even if nothing has changed.
@@ -131,7 +148,9 @@ impl Session {
             && !copied.must_send
             && copied.target.wanted.current_leader_epoch == wanted.current_leader_epoch
         {
-            let has_caught_up = copied.has_more() && wanted.offset == copied.seen_end;
+            // A stream has advanced the offset already.
+            let is_expected = copied.has_more() || copied.target.wanted.reads_like(&wanted);
+            let has_caught_up = is_expected && wanted.offset == copied.seen_end;
             copied.target.wanted = wanted;
             if !has_caught_up {
                 self.ready.push(slot);
@@ -143,6 +162,7 @@ impl Session {
             target: Target::of_replica(state, &wanted, self.node),
             told: Notified::default(),
             seen_end: -1,
+            has_read_to_end: false,
             throttled_until: None,
             must_send: true,
             high_watermark: -1,
@@ -243,6 +263,29 @@ impl Session {
         results
     }
 
+    /// Continues after these results as if the follower had asked for their ends, and notes those in them. Returns `false`, and
+    /// changes nothing, if only the follower can say how to continue.
+    pub fn advance(&mut self, results: &mut [FetchedPartition]) -> bool {
+        let bytes: usize = results.iter().map(FetchedPartition::size_bytes).sum();
+        let is_plain =
+            |it: &FetchedPartition| !it.is_urgent() && it.compacted == Compacted::default();
+        let is_complete = |slot: &Slot| self.copied.get(*slot).is_some_and(|it| it.has_read_to_end);
+        if bytes > MAX_CONTINUED_BYTES
+            || !results.iter().all(is_plain)
+            || !self.sent.iter().all(is_complete)
+        {
+            return false;
+        }
+        let with_records = results.iter_mut().filter(|it| it.size_bytes() > 0);
+        for (looked, slot) in with_records.zip(self.sent.drain(..)) {
+            if let Some(copied) = self.copied.get_mut(slot) {
+                debug_assert_eq!(looked.index, copied.key.1, "`sent` has another order");
+                looked.next_offset = Some(copied.advance());
+            }
+        }
+        true
+    }
+
     /// Adds the partitions whose high watermark has advanced since the follower got it.
     pub fn add_committed(&mut self, results: &mut Vec<FetchedPartition>) {
         let slots = self.commits.take();
@@ -266,12 +309,24 @@ impl CopiedPartition {
         // This comes first, so that changes from here on notify the session again. Unlike a store, a swap also makes the changes
         // visible that found the flag set.
         self.told.swap(false, Ordering::SeqCst);
+        let end_before = self.log_end();
         let looked = self.target.look(None, max_bytes, is_first, ReadLimit::End);
         if let Some(error) = looked.error {
             self.target.release(error);
         }
         self.seen_end = self.log_end();
+        let limit = max_bytes.min(self.target.wanted.max_bytes);
+        self.has_read_to_end = end_before == self.seen_end && looked.size_bytes() < limit;
         looked
+    }
+
+    /// Asks for the end of the last look, and returns it.
+    fn advance(&mut self) -> i64 {
+        let log = self.target.partition().and_then(|one| one.log().ok());
+        let last_epoch = log.and_then(|log| log.epoch_at(self.seen_end - 1));
+        self.target.wanted.last_fetched_epoch = last_epoch.unwrap_or(-1);
+        self.target.wanted.offset = self.seen_end;
+        self.seen_end
     }
 
     /// Whether the last look succeeded, and saw records at the offset that the follower asks for.

@@ -6,13 +6,10 @@
 
 use dlog_broker_node::partitions::{Brokers, ServedBy};
 use dlog_replication::NodeId;
-use kafka_protocol::messages::FetchRequest;
 
-use super::wanted::{DEBUGGING_REPLICA, replica_of};
+use super::request::Request;
+use super::wanted::DEBUGGING_REPLICA;
 use crate::state::HostState;
-
-/// Clients send their rack from this version on.
-const RACKS: i16 = 11;
 
 /// The replicas that a client can read from besides the leader.
 #[derive(Debug, Default)]
@@ -24,18 +21,15 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn of(state: &HostState, request: &FetchRequest, version: i16) -> Self {
-        if replica_of(request, version) == DEBUGGING_REPLICA {
+    pub fn of(state: &HostState, request: &Request) -> Self {
+        if request.replica_id == DEBUGGING_REPLICA {
             return Self {
                 nearer: Vec::new(),
                 served_by: ServedBy::AnyReplica,
             };
         }
-        let rack = &*request.rack_id;
-        if version < RACKS
-            || rack.is_empty()
-            || state.settings().clients.replica_selector_class.is_empty()
-        {
+        let rack = &*request.rack;
+        if rack.is_empty() || state.settings().clients.replica_selector_class.is_empty() {
             return Self::default();
         }
         let (image, own) = (state.image(), state.node_id());
@@ -61,6 +55,11 @@ impl Reader {
             nearer,
             served_by: ServedBy::InSyncFollower(own),
         }
+    }
+
+    /// Whether another broker is nearer to the client.
+    pub fn has_nearer(&self) -> bool {
+        !self.nearer.is_empty()
     }
 }
 

@@ -175,6 +175,7 @@ impl Target {
             is_offloaded: false,
             compacted: Compacted::default(),
             local_start: None,
+            next_offset: None,
             hosted: match &self.found {
                 Ok((topic, _)) if up_to != ReadLimit::End => Some(topic.clone()),
                 _ => None,
@@ -411,6 +412,8 @@ pub struct FetchedPartition {
     pub compacted: Compacted,
     /// For replicas: the local start, if records are offloaded.
     pub local_start: Option<i64>,
+    /// For replicas: the offset at which their stream continues.
+    pub next_offset: Option<i64>,
     /// For clients: the topic whose metrics count the records.
     pub hosted: Option<Arc<HostedTopic>>,
 }

@@ -3,20 +3,23 @@
 //!
 //! The number of sessions is bounded. A new one takes the place of one that was not used for a while;
 //! when there is none, the client fetches without a session, which always works.
+//!
+//! A [`Plan`] hides from the fetch whether it has such a session, an [implicit](super::implicit_session) one, or none.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
 
 use dlog_broker_node::partitions::Waiting;
 use dlog_env::Random;
-use dlog_metadata::MetadataImage;
 use dlog_security::Principal;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
-use super::read::{Evaluation, FetchedPartition};
-use super::session_partitions::SessionPartitions;
+use super::implicit_session::{Budget, ImplicitSession, Listed};
+use super::nearest::Reader;
+use super::read::{Evaluation, FetchedPartition, Target};
+use super::session_partitions::{Configuration, Occasion, SessionPartitions};
 use super::wanted::{TopicKey, Wanted};
 
 const NO_SESSION: i32 = 0;
@@ -26,18 +29,14 @@ const FINAL_EPOCH: i32 = -1;
 /// Sessions are spread over this many locks.
 const SHARDS: usize = 16;
 
-/// A fetch reads all partitions of its session if none has done so for this long, in ms. So the client learns of changes that wake
-/// no fetch, such as a nearer replica, and the console gets its positions.
-const FULL_READ_INTERVAL_MS: i64 = 500;
+/// Implicit sessions together may take this much memory for each slot of the cache, in bytes.
+const IMPLICIT_BYTES_PER_SLOT: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 struct SessionState {
     /// Epoch of the next request.
     epoch: i32,
     partitions: SessionPartitions,
-    /// The time and the metadata of the last fetch that read all partitions.
-    read_all_ms: i64,
-    read_all_in: Weak<MetadataImage>,
 }
 
 #[derive(Debug)]
@@ -57,6 +56,7 @@ pub struct FetchSessions {
     random: Random,
     per_shard: usize,
     evict_after_ms: i64,
+    implicit: Budget,
 }
 
 /// What to fetch for one request, and whether a session remembers the result.
@@ -76,6 +76,11 @@ pub enum Plan {
         id: i32,
         wanted: Vec<Wanted>,
     },
+    /// The client has no session, but its connection remembers the previous fetch.
+    Implicit {
+        session: Box<ImplicitSession>,
+        wanted: Vec<Wanted>,
+    },
 }
 
 /// The answer to the client.
@@ -83,15 +88,28 @@ pub enum Plan {
 pub struct Answer {
     pub session_id: i32,
     pub results: Vec<FetchedPartition>,
+    /// The connection keeps it for its next fetch.
+    pub implicit_session: Option<Box<ImplicitSession>>,
+}
+
+impl Answer {
+    /// The partitions of the response, in order.
+    pub fn listed(&self) -> Vec<Listed<'_>> {
+        match &self.implicit_session {
+            Some(session) => session.list(&self.results),
+            None => self.results.iter().map(Listed::Read).collect(),
+        }
+    }
 }
 
 impl Plan {
     /// The partitions to look at, in order.
     pub fn wanted(&self) -> &[Wanted] {
         match self {
-            Self::Once(wanted) | Self::Begin { wanted, .. } | Self::Continue { wanted, .. } => {
-                wanted
-            }
+            Self::Once(wanted)
+            | Self::Begin { wanted, .. }
+            | Self::Continue { wanted, .. }
+            | Self::Implicit { wanted, .. } => wanted,
         }
     }
 
@@ -99,42 +117,33 @@ impl Plan {
     pub fn waiting(&self) -> Option<&Waiting> {
         match self {
             Self::Continue { session, .. } => Some(&session.waiting),
+            Self::Implicit { session, .. } => Some(&session.waiting),
             Self::Once(_) | Self::Begin { .. } => None,
         }
     }
 
-    /// The further partitions to look at: the quiet ones that have woken the session since the last call.
-    pub fn take_woken(&self) -> Vec<Wanted> {
-        let Self::Continue { session, .. } = self else {
-            return Vec::new();
+    /// Adds the quiet partitions that have woken the session, or all of them if the configuration has changed. `find` looks them up.
+    pub fn add_woken(
+        &mut self,
+        targets: &mut Vec<Target>,
+        configuration: &Configuration,
+        find: impl FnOnce(&[Wanted]) -> Vec<Target>,
+    ) {
+        let woken = match self {
+            Self::Continue { session, .. } => {
+                let partitions = &mut session.inner.lock().partitions;
+                partitions.activate(&session.waiting.take_woken(), configuration)
+            }
+            Self::Implicit { session, .. } => session.take_woken(configuration),
+            Self::Once(_) | Self::Begin { .. } => Vec::new(),
         };
-        let mut inner = session.inner.lock();
-        inner.partitions.activate(session.waiting.take_woken())
-    }
-}
-
-/// The circumstances of a fetch.
-#[derive(Clone, Copy, Debug)]
-pub struct Occasion<'a> {
-    pub now_ms: i64,
-    pub image: &'a Arc<MetadataImage>,
-    /// Whether the fetch waits for records.
-    pub may_wait: bool,
-}
-
-impl SessionState {
-    /// Makes all partitions active when that is due, or when the metadata have changed, which have the ACLs. The same holds for
-    /// a fetch that does not wait: a producer may get its answer just before the partition wakes the session.
-    fn activate_all_if_due(&mut self, occasion: Occasion<'_>) {
-        let Occasion {
-            now_ms,
-            image,
-            may_wait,
-        } = occasion;
-        let is_same = std::ptr::eq(self.read_all_in.as_ptr(), Arc::as_ptr(image));
-        if !may_wait || !is_same || now_ms - self.read_all_ms >= FULL_READ_INTERVAL_MS {
-            (self.read_all_ms, self.read_all_in) = (now_ms, Arc::downgrade(image));
-            self.partitions.activate_all();
+        if woken.is_empty() {
+            return;
+        }
+        targets.extend(find(&woken));
+        if let Self::Implicit { session, .. } = self {
+            // The order decides which partitions get records before the response is full.
+            targets.sort_by_key(|target| session.position(&target.wanted));
         }
     }
 }
@@ -148,7 +157,13 @@ impl FetchSessions {
             random,
             per_shard,
             evict_after_ms,
+            implicit: Budget::new((slots as usize).saturating_mul(IMPLICIT_BYTES_PER_SLOT)),
         }
+    }
+
+    /// The estimated memory of all implicit sessions.
+    pub fn implicit_bytes(&self) -> usize {
+        self.implicit.used_bytes()
     }
 
     /// Sessions at this moment.
@@ -203,14 +218,14 @@ impl FetchSessions {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
         inner.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        wanted
-            .into_iter()
-            .for_each(|wanted| inner.partitions.put(wanted));
+        for wanted in &wanted {
+            inner.partitions.put(wanted);
+        }
         forgotten
             .iter()
             .for_each(|key| inner.partitions.forget(key));
-        inner.partitions.activate(session.waiting.take_woken());
-        inner.activate_all_if_due(occasion);
+        let woken = session.waiting.take_woken();
+        inner.partitions.begin_fetch(&woken, occasion);
         let (wanted, is_over) = (inner.partitions.rotated(), inner.partitions.is_empty());
         drop(inner);
         if is_over {
@@ -224,14 +239,25 @@ impl FetchSessions {
         })
     }
 
-    /// Removes the results that the client already knows, and remembers the others as sent.
+    /// Plans a fetch without a session as the next fetch of the connection's implicit session, if possible.
+    pub fn plan_implicit(
+        &self,
+        mut session: Box<ImplicitSession>,
+        request: Vec<Wanted>,
+        reader: &Reader,
+        occasion: Occasion<'_>,
+    ) -> Plan {
+        match session.begin_fetch(&request, reader.served_by, occasion, &self.implicit) {
+            Some(wanted) => Plan::Implicit { session, wanted },
+            None => Plan::Once(request),
+        }
+    }
+
+    /// Remembers the results as sent. Removes those that a client with a session already knows.
     pub fn settle(&self, plan: Plan, evaluation: Evaluation, now_ms: i64) -> Answer {
-        let mut results = evaluation.results;
-        match plan {
-            Plan::Once(_) => Answer {
-                session_id: NO_SESSION,
-                results,
-            },
+        let (mut results, mut implicit_session) = (evaluation.results, None);
+        let session_id = match plan {
+            Plan::Once(_) => NO_SESSION,
             Plan::Begin {
                 wanted,
                 owner,
@@ -241,26 +267,29 @@ impl FetchSessions {
                     epoch: 1,
                     ..SessionState::default()
                 };
-                wanted
-                    .into_iter()
-                    .for_each(|wanted| inner.partitions.put(wanted));
+                for wanted in &wanted {
+                    inner.partitions.put(wanted);
+                }
                 for looked in &results {
                     inner.partitions.remember(looked, false);
                 }
-                let session_id = self.insert(inner, owner, by_id, now_ms);
-                Answer {
-                    session_id,
-                    results,
-                }
+                self.insert(inner, owner, by_id, now_ms)
             }
             Plan::Continue { session, id, .. } => {
                 let mut inner = session.inner.lock();
                 results.retain(|looked| inner.partitions.remember(looked, true));
-                Answer {
-                    session_id: id,
-                    results,
-                }
+                id
             }
+            Plan::Implicit { mut session, .. } => {
+                session.remember(&results);
+                implicit_session = Some(session);
+                NO_SESSION
+            }
+        };
+        Answer {
+            session_id,
+            results,
+            implicit_session,
         }
     }
 
@@ -302,26 +331,15 @@ impl FetchSessions {
 mod tests {
     use std::sync::LazyLock;
 
+    use super::super::fixtures::wanted;
     use super::*;
 
-    fn wanted(index: i32) -> Wanted {
-        Wanted {
-            topic: TopicKey::Id(uuid::Uuid::from_u128(1)),
-            index,
-            current_leader_epoch: -1,
-            last_fetched_epoch: -1,
-            offset: 0,
-            max_bytes: 100,
-            slot: None,
-        }
-    }
-
     fn at(now_ms: i64) -> Occasion<'static> {
-        static IMAGE: LazyLock<Arc<MetadataImage>> = LazyLock::new(Arc::default);
+        static CONFIGURATION: LazyLock<Configuration> = LazyLock::new(Configuration::default);
         Occasion {
             now_ms,
-            image: &IMAGE,
-            may_wait: true,
+            configuration: &CONFIGURATION,
+            full_read_interval_ms: 500,
         }
     }
 

@@ -1,7 +1,7 @@
-//! The parts of a fetch request: its sender, and the partitions that it asks for.
+//! The partitions that a fetch asks for.
 
 use dlog_broker_node::partitions::TopicRef;
-use kafka_protocol::messages::{FetchRequest, TopicName};
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -28,12 +28,8 @@ impl TopicKey {
     }
 
     /// The name is copied: as a slice it would keep the whole receive buffer with the session.
-    pub fn new(version: i16, id: Uuid, name: &TopicName) -> Self {
-        if version >= TOPIC_IDS {
-            Self::Id(id)
-        } else {
-            Self::Name(TopicName(StrBytes::from_string(name.to_string())))
-        }
+    pub fn named(name: &str) -> Self {
+        Self::Name(TopicName(StrBytes::from_string(name.to_owned())))
     }
 }
 
@@ -50,11 +46,12 @@ pub struct Wanted {
     pub slot: Option<u64>,
 }
 
-/// The node that fetches; negative for clients.
-pub fn replica_of(request: &FetchRequest, version: i16) -> i32 {
-    if version >= 15 {
-        request.replica_state.replica_id.0
-    } else {
-        request.replica_id.0
+impl Wanted {
+    /// Whether another request for the same partition gets the same result.
+    pub(super) fn reads_like(&self, other: &Self) -> bool {
+        self.offset == other.offset
+            && self.current_leader_epoch == other.current_leader_epoch
+            && self.last_fetched_epoch == other.last_fetched_epoch
+            && self.max_bytes == other.max_bytes
     }
 }

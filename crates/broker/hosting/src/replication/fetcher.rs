@@ -1,19 +1,23 @@
 //! Fetches from one leader everything that this node copies from it.
 //!
 //! The leader remembers what is fetched (an incremental session, KIP-227), and answers as soon as there is more of anything.
-//! So partitions to which nothing happens cost nothing, however many there are.
+//! So partitions to which nothing happens cost nothing, however many there are. While appends are small, one request gets a
+//! [`stream`] of responses.
 //!
 //! *An error in one partition, or slow work on it, does not affect the others: the partition is left out of the fetches
 //! meanwhile.*
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dlog_broker_cluster::Traffic;
 use dlog_broker_node::partitions::{
     CopyError, FetcherMessage, Partition, PartitionKey, Slot, SlotQueue, Slots, Upstream,
 };
+use dlog_client::responses::Responses;
 use dlog_client::{ClientError, Connection};
 use dlog_env::task::boxed;
 use dlog_metadata::commit_rules;
@@ -33,7 +37,7 @@ use super::compacted::Compacted;
 use super::copy::{self, DiskStep, Membership, Step};
 use super::follower_space::NoRoom;
 use super::response::{FetchAnswer, PartitionAnswer};
-use super::{Replication, Side};
+use super::{Replication, Side, stream};
 
 /// The newest version of Fetch, as Kafka has it.
 const NEWEST_VERSION: i16 = 18;
@@ -51,6 +55,8 @@ const MAX_PARTITION_BYTES: i32 = 4 << 20;
 /// Pause before a retry; it doubles each time.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(10);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+const CREDITS_FIELD: [u8; 4] = (stream::CREDITS as i32).to_be_bytes();
 
 /// Bytes that are appended before other tasks get their turn.
 const BYTES_BEFORE_YIELD: usize = 1 << 20;
@@ -112,6 +118,16 @@ impl CopiedPartition {
     }
 }
 
+/// A request whose last response has not arrived.
+struct OpenFetch {
+    responses: Responses,
+    version: i16,
+    /// The epoch of the leader's registration at the time of the request.
+    registered: Option<i64>,
+    /// Whether the leader was asked to send the last response at once.
+    has_asked: bool,
+}
+
 /// Fetches from one leader.
 pub(super) struct Fetcher {
     replication: Arc<Replication>,
@@ -129,7 +145,7 @@ pub(super) struct Fetcher {
     has_appended: bool,
     /// Id of the session, and epoch of the next request in it.
     session: (i32, i32),
-    /// Orders that came during a request. They are handled after its answer, which is about the partitions before them.
+    /// Orders that came during a request. They are handled after its last response, which is about the partitions before them.
     later: Vec<FetcherMessage>,
     failures: Burst,
     pause: Duration,
@@ -180,21 +196,12 @@ impl Fetcher {
                     self.wait(&mut orders).await;
                     continue;
                 }
-                let fetched = self.fetch(&mut orders).await;
-                let fetched = fetched.and_then(|response| {
-                    let of = || format!("Fetch from node {}", self.leader());
-                    ClientError::check(response.error_code, of, None)?;
-                    Ok(response)
-                });
-                match fetched {
-                    Ok(response) => self.handle_response(response).await,
-                    Err(error) => {
-                        tracing::debug!(leader = self.leader(), %error, "a fetch from a leader failed");
-                        self.connection = None;
-                        self.begin_session();
-                        tokio::time::sleep(self.pause).await;
-                        self.pause = (self.pause * 2).min(MAX_RETRY_PAUSE);
-                    }
+                if let Err(error) = self.fetch(&mut orders).await {
+                    tracing::debug!(leader = self.leader(), %error, "a fetch from a leader failed");
+                    self.connection = None;
+                    self.begin_session();
+                    tokio::time::sleep(self.pause).await;
+                    self.pause = (self.pause * 2).min(MAX_RETRY_PAUSE);
                 }
             }
         };
@@ -335,6 +342,12 @@ impl Fetcher {
             if standing.is_in_sync(own) {
                 return false;
             }
+            self.replication
+                .node
+                .env
+                .flusher
+                .pacer()
+                .spend(bytes as u64);
             let key = copied.partition.key();
             let pause = self.replication.transferred(Side::Follower, key, bytes);
             pause.max(self.replication.copied_in_rebalance(&standing.state, bytes))
@@ -421,6 +434,7 @@ impl Fetcher {
             .with_session_epoch(self.session.1)
             .with_topics(self.take_topics())
             .with_forgotten_topics_data(forgotten.collect())
+            .with_unknown_tagged_field(stream::CREDITS_TAG, Bytes::from_static(&CREDITS_FIELD))
     }
 
     /// The error that ends a wait for an earlier process of the leader.
@@ -454,20 +468,49 @@ impl Fetcher {
         }
     }
 
-    /// Sends a fetch and waits for the answer. If there is more to fetch meanwhile, the leader is asked to answer at
-    /// once. A machine that has lost power leaves the connection open, so the wait also ends when the leader has started again.
+    /// Sends a fetch, and handles its responses.
     async fn fetch(
         &mut self,
         orders: &mut UnboundedReceiver<FetcherMessage>,
-    ) -> Result<FetchAnswer, ClientError> {
+    ) -> Result<(), ClientError> {
         let registered = self.leader_registration();
         let connection = self.connect(registered).await?;
         self.connection = Some((registered, connection.clone()));
         let request = connection.prepare(&self.request(), NEWEST_VERSION)?;
-        let decode = |frame| FetchAnswer::decode(&frame, request.version());
-        let answer = connection.read_prepared_within(&request, MAX_WAIT + ANSWER_TIMEOUT, decode);
-        tokio::pin!(answer);
-        let (rested, mut has_asked) = (self.next_resume(), false);
+        let responses = connection.submit_for_several(&request, stream::CREDITS + 1);
+        let mut fetch = OpenFetch {
+            responses: responses.await?,
+            version: request.version(),
+            registered,
+            has_asked: false,
+        };
+        loop {
+            let response = self.next_response(&mut fetch, orders).await?;
+            let of = || format!("Fetch from node {}", self.leader());
+            ClientError::check(response.error_code, of, None)?;
+            let (session_id, is_continued) = (response.session_id, response.is_continued);
+            self.handle_response(response).await;
+            if !is_continued {
+                self.session = (session_id, self.session.1.checked_add(1).unwrap_or(1));
+                return Ok(());
+            }
+            let has_changes = !self.later.is_empty() || !self.forgotten.is_empty();
+            if has_changes && !std::mem::replace(&mut fetch.has_asked, true) {
+                self.upstream.answer_fetch();
+            }
+        }
+    }
+
+    /// Waits for a response. If there is more to fetch meanwhile, the leader is asked to respond at once. A machine that has lost
+    /// power leaves the connection open, so the wait also ends when the leader has started again.
+    async fn next_response(
+        &mut self,
+        fetch: &mut OpenFetch,
+        orders: &mut UnboundedReceiver<FetcherMessage>,
+    ) -> Result<FetchAnswer, ClientError> {
+        let decode = |frame| FetchAnswer::decode(&frame, fetch.version);
+        let mut response = pin!(fetch.responses.next(MAX_WAIT + ANSWER_TIMEOUT, decode));
+        let rested = self.next_resume();
         loop {
             let rest = async {
                 match rested {
@@ -477,29 +520,27 @@ impl Fetcher {
             };
             tokio::select! {
                 biased;
-                answer = &mut answer => return answer,
+                response = &mut response => return response,
                 Some(order) = orders.recv() => {
                     let is_more = !matches!(order, FetcherMessage::Forget(_));
                     self.later.push(order);
-                    if self.leader_registration() != registered && !is_planted(Fault::StaleFetch) {
+                    if self.leader_registration() != fetch.registered && !is_planted(Fault::StaleFetch) {
                         self.upstream.answer_fetch();
                         return Err(self.leader_restarted());
                     }
-                    if !is_more || has_asked {
+                    if !is_more || fetch.has_asked {
                         continue;
                     }
                 }
-                () = rest, if !has_asked => {}
+                () = rest, if !fetch.has_asked => {}
             }
-            has_asked = true;
+            fetch.has_asked = true;
             self.upstream.answer_fetch();
         }
     }
 
     async fn handle_response(&mut self, response: FetchAnswer) {
         self.pause = FIRST_RETRY_PAUSE;
-        let next = self.session.1.checked_add(1).unwrap_or(1);
-        self.session = (response.session_id, next);
         let mut partitions = response.partitions.into_iter();
         while self.handle_some(&mut partitions) {
             tokio::task::yield_now().await;
@@ -517,9 +558,23 @@ impl Fetcher {
         let mut bytes = 0;
         partitions.any(|data| {
             bytes += data.records.len();
+            let (key, next_offset) = (data.key, data.next_offset);
             self.handle_partition(data);
+            if let Some(next_offset) = next_offset {
+                self.leave_stream_unless_at(key, next_offset);
+            }
             bytes >= BYTES_BEFORE_YIELD
         })
+    }
+
+    /// Ignores the rest of the stream for a partition, unless its log ends where the leader continues.
+    fn leave_stream_unless_at(&mut self, key: PartitionKey, next_offset: i64) {
+        let copied = self.copied.find(key);
+        if let Some((slot, copied)) = copied.filter(|(_, one)| one.is_fetched())
+            && copied.partition.log().map(|log| log.log_end_offset()) != Ok(next_offset)
+        {
+            self.pause_until(slot, Instant::now());
+        }
     }
 
     fn handle_partition(&mut self, mut data: PartitionAnswer) {

@@ -36,6 +36,7 @@ mod offloaded;
 mod own_flush;
 mod pacing;
 mod response;
+pub mod stream;
 mod throttled;
 mod upstream;
 mod verification;

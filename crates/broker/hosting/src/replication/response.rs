@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::compacted::Compacted;
 use super::offloaded::LOCAL_START_TAG;
+use super::stream::{CONTINUED_TAG, NEXT_OFFSET_TAG};
 
 /// The number of the tagged field with the diverging epoch.
 const DIVERGING_TAG: i32 = 0;
@@ -23,6 +24,8 @@ pub(super) struct FetchAnswer {
     pub(super) error_code: i16,
     pub(super) session_id: i32,
     pub(super) partitions: Vec<PartitionAnswer>,
+    /// Whether another response of the same [stream](super::stream) follows.
+    pub(super) is_continued: bool,
 }
 
 /// The answer for one partition.
@@ -39,6 +42,8 @@ pub(super) struct PartitionAnswer {
     pub(super) compacted: Compacted,
     /// A slice of the frame. It may end inside a batch.
     pub(super) records: Bytes,
+    /// The offset at which the stream continues.
+    pub(super) next_offset: Option<i64>,
 }
 
 impl FetchAnswer {
@@ -67,11 +72,16 @@ impl FetchAnswer {
             }
             fields.end()?;
         }
-        fields.end()?;
+        let mut is_continued = false;
+        fields.tagged(|tag, _| {
+            is_continued |= i32::try_from(tag) == Ok(CONTINUED_TAG);
+            Ok(())
+        })?;
         Ok(Self {
             error_code,
             session_id,
             partitions,
+            is_continued,
         })
     }
 }
@@ -98,6 +108,7 @@ impl PartitionAnswer {
             diverging: None,
             compacted: Compacted::default(),
             records: frame.slice_ref(fields.opt_bytes("records")?.unwrap_or_default()),
+            next_offset: None,
         };
         fields.tagged(|tag, content| answer.read_tagged(tag, content))?;
         Ok(answer)
@@ -112,6 +123,7 @@ impl PartitionAnswer {
             }
             Ok(Compacted::TAG) => self.compacted = Compacted::read(content),
             Ok(LOCAL_START_TAG) => self.local_start = Some(fields.i64("local start")?),
+            Ok(NEXT_OFFSET_TAG) => self.next_offset = Some(fields.i64("next offset")?),
             _ => {}
         }
         Ok(())
@@ -156,6 +168,7 @@ mod tests {
             .with_records(Some("records".into()))
             .with_unknown_tagged_field(Compacted::TAG, numbers(&[50, 40, 3]))
             .with_unknown_tagged_field(LOCAL_START_TAG, numbers(&[20]))
+            .with_unknown_tagged_field(NEXT_OFFSET_TAG, numbers(&[90]))
             .with_unknown_tagged_field(2000, numbers(&[1]));
         let expected = PartitionAnswer {
             key: (TOPIC, 3),
@@ -170,6 +183,7 @@ mod tests {
                 tombstone_removals: 3,
             },
             records: "records".into(),
+            next_offset: Some(90),
         };
         let frame = frame_of(vec![data]);
         let answer = FetchAnswer::read(&frame).unwrap();

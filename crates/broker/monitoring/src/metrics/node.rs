@@ -298,6 +298,12 @@ fn encode_clients(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> f
         "fetch_sessions",
         "Incremental fetch sessions",
         sessions,
+    )?;
+    encode::gauge(
+        encoder,
+        "fetch_cache_bytes",
+        "Estimated memory of the cached fetches of clients without a fetch session",
+        state.fetch_sessions.implicit_bytes(),
     )
 }
 

@@ -68,8 +68,8 @@ impl WaitList {
     }
 }
 
-/// A fetch's place in waiting lists.
-#[derive(Debug, Default)]
+/// A fetch's place in waiting lists. A clone is the same place.
+#[derive(Clone, Debug, Default)]
 pub struct Waiting {
     waiter: Arc<FetchWaiter>,
 }

@@ -5,13 +5,16 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dlog_broker_context::reply::{Reply, ReplyPart};
+use dlog_broker_hosting::reads::implicit_session::Listed;
 use dlog_broker_hosting::reads::read::FetchedPartition;
+use dlog_broker_hosting::reads::session_partitions::SessionPartition;
 use dlog_broker_hosting::reads::wanted::TopicKey;
+use dlog_broker_hosting::replication::stream::{CONTINUED_TAG, NEXT_OFFSET_TAG};
 use dlog_broker_hosting::replication::{Compacted, LOCAL_START_TAG};
 use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 use dlog_storage::disk::DiskFile;
-use dlog_storage::{AbortedTransaction, SliceBytes};
+use dlog_storage::{AbortedTransaction, ReadLimit, SliceBytes};
 use kafka_protocol::ResponseError;
 
 /// Versions from this one on contain the endpoints of the leaders that they name.
@@ -28,6 +31,26 @@ pub(super) const CLIENT_INLINE_BYTES: usize = 16 << 10;
 
 /// The same limit for a follower, which has one fetch at a time.
 pub(super) const FOLLOWER_INLINE_BYTES: usize = 512 << 10;
+
+/// The properties of a response apart from its partitions.
+#[derive(Clone, Copy)]
+pub(super) struct Envelope<'a> {
+    pub(super) throttle_ms: i32,
+    pub(super) session_id: i32,
+    /// The limit up to which the fetch has read.
+    pub(super) up_to: ReadLimit,
+    pub(super) ending: Ending<'a>,
+    pub(super) max_inline_bytes: usize,
+}
+
+/// The tagged field at the end of a response.
+#[derive(Clone, Copy)]
+pub(super) enum Ending<'a> {
+    /// The endpoints of the leaders that it names, if any.
+    Leaders(&'a [(BrokerImage, Endpoint)]),
+    /// The mark that a follower gets another response.
+    Continued,
+}
 
 /// Collects the pieces of a response.
 struct Pieces {
@@ -52,39 +75,47 @@ pub(super) fn error(raw: &RawRequest, error: ResponseError) -> Result<Reply, Pro
     Ok(reply)
 }
 
-/// The response with these results.
+/// The response with these partitions.
 pub(super) fn response(
     raw: &RawRequest,
-    throttle_ms: i32,
-    session_id: i32,
-    results: &[FetchedPartition],
-    leaders: &[(BrokerImage, Endpoint)],
-    max_inline_bytes: usize,
+    envelope: Envelope<'_>,
+    listed: &[Listed<'_>],
 ) -> Result<Reply, ProtocolError> {
-    let small = results.iter().filter(|it| may_inline(&it.records));
-    let inline_bytes = max_inline_bytes.min(small.map(FetchedPartition::size_bytes).sum());
-    let mut pieces = Pieces::new(raw, 64 + results.len() * PARTITION_BYTES + inline_bytes);
+    let results = listed.iter().filter_map(|partition| match partition {
+        Listed::Read(looked) => Some(*looked),
+        Listed::Quiet(_) => None,
+    });
+    let small = results.clone().filter(|it| may_inline(&it.records));
+    let inline_bytes = envelope
+        .max_inline_bytes
+        .min(small.map(FetchedPartition::size_bytes).sum());
+    let mut pieces = Pieces::new(raw, 64 + listed.len() * PARTITION_BYTES + inline_bytes);
     pieces.inline_bytes = inline_bytes;
-    pieces.head(throttle_ms, 0, session_id);
+    pieces.head(envelope.throttle_ms, 0, envelope.session_id);
     // Partitions of one topic that follow each other share an entry.
-    let topics: Vec<&[FetchedPartition]> = results.chunk_by(|a, b| a.topic == b.topic).collect();
+    let topics: Vec<_> = listed.chunk_by(|a, b| a.topic() == b.topic()).collect();
     pieces.array_len(topics.len());
     for partitions in topics {
-        pieces.topic(&partitions[0].topic);
+        pieces.topic(partitions[0].topic());
         pieces.array_len(partitions.len());
         for partition in partitions {
-            pieces.partition(partition);
+            match partition {
+                Listed::Read(looked) => pieces.partition(looked),
+                Listed::Quiet(quiet) => pieces.quiet_partition(quiet, envelope.up_to),
+            }
         }
         pieces.no_tags();
     }
-    pieces.leaders(leaders);
+    match envelope.ending {
+        Ending::Leaders(leaders) => pieces.leaders(leaders),
+        // One tagged field, without content.
+        Ending::Continued => [1, CONTINUED_TAG as usize, 0]
+            .into_iter()
+            .for_each(|it| pieces.varint(it)),
+    }
     let mut reply = pieces.finish(raw)?;
-    reply.errors.extend(
-        results
-            .iter()
-            .filter_map(|r| r.error)
-            .map(|error| error.code()),
-    );
+    let errors = results.filter_map(|looked| looked.error);
+    reply.errors.extend(errors.map(|error| error.code()));
     Ok(reply)
 }
 
@@ -141,20 +172,43 @@ impl Pieces {
     }
 
     fn partition(&mut self, looked: &FetchedPartition) {
-        self.buffer.put_i32(looked.index);
-        self.buffer
-            .put_i16(looked.error.map_or(0, |error| error.code()));
-        self.buffer.put_i64(looked.high_watermark);
-        self.buffer.put_i64(looked.last_stable);
-        if self.version >= 5 {
-            self.buffer.put_i64(looked.log_start);
-        }
+        let error = looked.error.map_or(0, |error| error.code());
+        let offsets = [looked.high_watermark, looked.last_stable, looked.log_start];
+        self.offsets(looked.index, error, offsets);
         self.aborted(looked.aborted.as_deref());
-        if self.version >= 11 {
-            self.buffer.put_i32(looked.preferred.unwrap_or(-1));
-        }
+        self.preferred_replica(looked.preferred);
         self.records(looked);
         self.tags(looked);
+    }
+
+    fn quiet_partition(&mut self, quiet: &SessionPartition, up_to: ReadLimit) {
+        let offsets = [quiet.high_watermark, quiet.last_stable, quiet.log_start];
+        self.offsets(quiet.wanted.index, 0, offsets);
+        self.aborted((up_to == ReadLimit::Stable).then_some(&[]));
+        self.preferred_replica(None);
+        self.array_len(0);
+        self.no_tags();
+    }
+
+    /// Begins a partition. One copy is cheaper than a check of the capacity for each field.
+    fn offsets(&mut self, index: i32, error: i16, [high_watermark, last_stable, start]: [i64; 3]) {
+        let mut fields = [0; 30];
+        fields[..4].copy_from_slice(&index.to_be_bytes());
+        fields[4..6].copy_from_slice(&error.to_be_bytes());
+        fields[6..14].copy_from_slice(&high_watermark.to_be_bytes());
+        fields[14..22].copy_from_slice(&last_stable.to_be_bytes());
+        fields[22..].copy_from_slice(&start.to_be_bytes());
+        if self.version >= 5 {
+            self.buffer.extend_from_slice(&fields);
+        } else {
+            self.buffer.extend_from_slice(&fields[..22]);
+        }
+    }
+
+    fn preferred_replica(&mut self, node: Option<i32>) {
+        if self.version >= 11 {
+            self.buffer.put_i32(node.unwrap_or(-1));
+        }
     }
 
     fn tags(&mut self, looked: &FetchedPartition) {
@@ -162,7 +216,8 @@ impl Pieces {
         let count = usize::from(looked.diverging.is_some())
             + usize::from(looked.current_leader.is_some())
             + usize::from(has_holes)
-            + usize::from(looked.local_start.is_some());
+            + usize::from(looked.local_start.is_some())
+            + usize::from(looked.next_offset.is_some());
         if count == 0 || !self.is_flexible() {
             return self.no_tags();
         }
@@ -188,10 +243,15 @@ impl Pieces {
             self.buffer.put_i64(looked.compacted.deleted_before);
             self.buffer.put_u64(looked.compacted.tombstone_removals);
         }
-        if let Some(local_start) = looked.local_start {
-            self.varint(LOCAL_START_TAG as usize);
+        self.tagged_offset(LOCAL_START_TAG, looked.local_start);
+        self.tagged_offset(NEXT_OFFSET_TAG, looked.next_offset);
+    }
+
+    fn tagged_offset(&mut self, tag: i32, offset: Option<i64>) {
+        if let Some(offset) = offset {
+            self.varint(tag as usize);
             self.varint(size_of::<i64>());
-            self.buffer.put_i64(local_start);
+            self.buffer.put_i64(offset);
         }
     }
 
@@ -235,12 +295,7 @@ impl Pieces {
     }
 
     fn records(&mut self, looked: &FetchedPartition) {
-        let len = looked.size_bytes();
-        if self.is_flexible() {
-            self.varint(len + 1);
-        } else {
-            self.buffer.put_i32(i32::try_from(len).unwrap_or(i32::MAX));
-        }
+        self.array_len(looked.size_bytes());
         match &looked.records {
             SliceBytes::Empty => {}
             SliceBytes::Memory(bytes) => self.push(ReplyPart::Bytes(bytes.clone())),

@@ -3,8 +3,8 @@
 //! A fetch that must wait joins the waiting list of each of its partitions and is woken by the next acknowledged append to any of
 //! them; nothing polls. The last stable offset moves only with these, or with the log start, which wakes too.
 //!
-//! [`dlog_broker_hosting::reads`] reads the partitions and keeps the sessions of incremental fetches (KIP-227). `encode` writes the
-//! response without touching record bytes, and `follower` handles the fetches of replicas.
+//! [`dlog_broker_hosting::reads`] reads the partitions and keeps the fetch sessions. `encode` writes the response
+//! without touching record bytes, and `follower` handles the fetches of replicas.
 
 mod deposed_leader;
 mod encode;
@@ -20,8 +20,10 @@ use dlog_broker_context::reply::{Outcome, Reply};
 use dlog_broker_hosting::reads::current_leader::{current_leader, is_elsewhere};
 use dlog_broker_hosting::reads::nearest::Reader;
 use dlog_broker_hosting::reads::read::{Evaluation, FetchedPartition, Limits, Target};
-use dlog_broker_hosting::reads::session::{Occasion, Plan};
-use dlog_broker_hosting::reads::wanted::{TOPIC_IDS, TopicKey, Wanted, replica_of};
+use dlog_broker_hosting::reads::request::Request;
+use dlog_broker_hosting::reads::session::Plan;
+use dlog_broker_hosting::reads::session_partitions::{Configuration, Occasion};
+use dlog_broker_hosting::reads::wanted::{TOPIC_IDS, Wanted};
 use dlog_broker_node::metrics::Waits;
 use dlog_broker_node::partitions::Waiting;
 use dlog_broker_uploads::Remote;
@@ -29,31 +31,37 @@ use dlog_metadata::{BrokerImage, Endpoint, MetadataImage};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::AccessMode;
 use dlog_security::acl::{Operation, Resource};
-use dlog_storage::ReadLimit;
 use dlog_storage::disk::Disk;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::FetchRequest;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-/// The isolation level `read_committed`: records of open and aborted transactions are left out (KIP-98).
-const READ_COMMITTED: i8 = 1;
+use encode::{Ending, Envelope};
 
 /// No fetch waits longer than this, whatever it asks for.
 const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// A session reads all its partitions at this interval, in ms, so that a missed wake-up could only delay a consumer.
+const FULL_READ_INTERVAL_MS: i64 = 5000;
+
+/// The interval while a client may be sent to a nearer replica, or while the console needs its positions. Neither wakes a fetch.
+const SHORT_FULL_READ_INTERVAL_MS: i64 = 500;
 
 /// Answers Fetch.
 ///
 /// # Errors
 /// [`ProtocolError`] for a malformed request.
 pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolError> {
-    let mut request: FetchRequest = raw.decode()?;
-    let is_replica = replica_of(&request, raw.version) >= 0;
-    if is_replica && ctx.is_from_node() {
+    if let Some(fetch) = ctx.connection.fetches.take_stream() {
+        ctx.open();
+        return follower::respond(ctx, raw, fetch).await;
+    }
+    let mut request = Request::decode(raw)?;
+    if request.replica_id >= 0 && ctx.is_from_node() {
         ctx.open();
         return follower::handle(ctx, raw, request).await;
     }
     let rights = ctx.rights();
-    let (plan, targets) = match plan(ctx, &rights, &mut request, is_replica) {
+    let (mut plan, targets) = match plan(ctx, &rights, &mut request) {
         Ok(planned) => planned,
         Err(error) => return Ok(Outcome::Ready(encode::error(raw, error)?)),
     };
@@ -67,7 +75,7 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .fetches
         .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
-    let mut evaluation = evaluate(&request, ctx, &plan, targets, &mut waits).await;
+    let mut evaluation = evaluate(&request, ctx, &mut plan, targets, &mut waits).await;
     refuse_revoked(&ctx.rights(), &checked_in, &mut evaluation.results);
     deposed_leader::resolve(&ctx.state.cluster, &mut evaluation.results).await;
     let sessions = &ctx.state.fetch_sessions;
@@ -88,44 +96,67 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .map(FetchedPartition::size_bytes)
         .sum();
     let throttle_ms = ctx.charge_fetched(bytes);
-    let (session_id, results) = (answer.session_id, &answer.results);
-    let reply = encode::response(
-        raw,
+    let envelope = Envelope {
         throttle_ms,
-        session_id,
-        results,
-        &leaders,
-        encode::CLIENT_INLINE_BYTES,
-    )?;
+        session_id: answer.session_id,
+        up_to: request.up_to,
+        ending: Ending::Leaders(&leaders),
+        max_inline_bytes: encode::CLIENT_INLINE_BYTES,
+    };
+    let reply = encode::response(raw, envelope, &answer.listed())?;
+    let fetches = &ctx.connection.fetches;
+    fetches.keep_implicit_session(answer.implicit_session);
     Ok(Outcome::Ready(Reply { waits, ..reply }))
 }
 
-/// Finds the partitions that a client fetches, with those that its session remembers.
+/// Finds the partitions that a client's fetch has to read.
 fn plan(
     ctx: &Context,
     rights: &Rights<'_>,
-    request: &mut FetchRequest,
-    is_replica: bool,
+    request: &mut Request,
 ) -> Result<(Plan, Vec<Target>), ResponseError> {
-    let wanted = take_wanted(request, ctx.version);
-    let forgotten = take_forgotten(request, ctx.version);
-    let plan = ctx.state.fetch_sessions.plan(
+    let (sessions, fetches) = (&ctx.state.fetch_sessions, &ctx.connection.fetches);
+    let (reader, is_replica) = (Reader::of(&ctx.state, request), request.replica_id >= 0);
+    let occasion = Occasion {
+        now_ms: ctx.state.monotonic_ms(),
+        configuration: &configuration(ctx, rights),
+        full_read_interval_ms: if !request.may_wait() || is_replica {
+            // A producer may get its response just before the partition wakes the session.
+            0
+        } else if reader.has_nearer() || fetches.is_watched() {
+            SHORT_FULL_READ_INTERVAL_MS
+        } else {
+            FULL_READ_INTERVAL_MS
+        },
+    };
+    let mut plan = sessions.plan(
         ctx.caller().principal(),
         (request.session_id, request.session_epoch),
         ctx.version >= TOPIC_IDS,
-        wanted,
-        &forgotten,
-        Occasion {
-            now_ms: ctx.state.monotonic_ms(),
-            image: rights.image(),
-            may_wait: request.max_wait_ms > 0 && request.min_bytes > 0,
-        },
+        std::mem::take(&mut request.wanted),
+        &request.forgotten,
+        occasion,
     )?;
-    let targets = match is_replica {
-        true => refuse_replica(rights, plan.wanted()),
-        false => find_readable(ctx, rights, request, plan.wanted()),
+    if let Plan::Once(wanted) = &mut plan
+        && wanted.len() > 1
+        && occasion.full_read_interval_ms > 0
+        && let Some(session) = fetches.take_implicit_session()
+    {
+        plan = sessions.plan_implicit(session, std::mem::take(wanted), &reader, occasion);
+    }
+    let targets = if is_replica {
+        refuse_replica(rights, plan.wanted())
+    } else {
+        find_readable(ctx, rights, &reader, plan.wanted())
     };
     Ok((plan, targets))
+}
+
+fn configuration(ctx: &Context, rights: &Rights<'_>) -> Configuration {
+    Configuration {
+        image: Arc::downgrade(rights.image()),
+        settings: Arc::downgrade(&ctx.state.settings()),
+    }
 }
 
 /// Refuses the partitions of topics that the caller may not read. *Each fetch of a session asks again for each partition
@@ -133,17 +164,16 @@ fn plan(
 fn find_readable(
     ctx: &Context,
     rights: &Rights<'_>,
-    request: &FetchRequest,
+    reader: &Reader,
     wanted: &[Wanted],
 ) -> Vec<Target> {
-    let reader = Reader::of(&ctx.state, request, ctx.version);
     let mut targets = Vec::with_capacity(wanted.len());
     for partitions in wanted.chunk_by(|a, b| a.topic == b.topic) {
         let allowed = rights.check_topic(Operation::Read, partitions[0].topic.as_ref());
         targets.extend(partitions.iter().map(|wanted| {
             match &allowed {
                 Ok(()) => Target::find(&ctx.state, wanted)
-                    .read_by(&reader, &ctx.state.remote)
+                    .read_by(reader, &ctx.state.remote)
                     .in_version(ctx.version),
                 Err(denied) => Target::refused(wanted, denied.code),
             }
@@ -198,7 +228,7 @@ fn name_leaders(ctx: &Context, results: &mut [FetchedPartition]) -> Vec<(BrokerI
     leader_endpoints(ctx, &image, leaders)
 }
 
-fn limits(request: &FetchRequest, allowance: Option<usize>) -> Limits {
+fn limits(request: &Request, allowance: Option<usize>) -> Limits {
     let most = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(allowance.unwrap_or(0));
@@ -206,10 +236,7 @@ fn limits(request: &FetchRequest, allowance: Option<usize>) -> Limits {
         first_batch_is_whole: allowance.is_some(),
         max_bytes: most,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
-        up_to: match request.isolation_level {
-            READ_COMMITTED => ReadLimit::Stable,
-            _ => ReadLimit::Acknowledged,
-        },
+        up_to: request.up_to,
     }
 }
 
@@ -223,15 +250,15 @@ fn join(waiting: &Waiting, targets: &[Target]) {
 }
 
 async fn evaluate(
-    request: &FetchRequest,
+    request: &Request,
     ctx: &Context,
-    plan: &Plan,
+    plan: &mut Plan,
     targets: Vec<Target>,
     waits: &mut Waits,
 ) -> Evaluation {
     let limits = limits(request, ctx.fetch_allowance());
     plan.waiting().inspect(|waiting| join(waiting, &targets));
-    let (mut evaluation, mut targets) = first_look(ctx, targets, limits, waits).await;
+    let (evaluation, mut targets) = first_look(ctx, targets, limits, waits).await;
     let (remote, disk) = (&*ctx.state.remote, &*ctx.state.env.disk);
     let wait_ms = match evaluation.is_loading() {
         // As in Kafka, this wait replaces that of the client.
@@ -251,22 +278,25 @@ async fn evaluate(
         } else {
             wait
         };
-    let own = Waiting::default();
-    let waiting = plan.waiting().unwrap_or(&own);
+    drop(evaluation);
+    let waiting = plan.waiting().cloned().unwrap_or_default();
+    // Only a session has joined the waiting lists before the first look.
+    let mut has_joined = plan.waiting().is_some();
     loop {
-        let woken = plan.take_woken();
-        if !woken.is_empty() {
-            targets.extend(find_readable(ctx, &ctx.rights(), request, &woken));
+        let mut is_over = false;
+        if has_joined {
+            is_over = timeout_at(deadline, waiting.changed()).await.is_err();
+            waits.clients = began.elapsed();
+            let rights = ctx.rights();
+            plan.add_woken(&mut targets, &configuration(ctx, &rights), |woken| {
+                find_readable(ctx, &rights, &Reader::of(&ctx.state, request), woken)
+            });
         }
-        join(waiting, &targets);
-        evaluation = Evaluation::of(&targets, limits, remote, disk);
-        if evaluation.is_enough(limits) {
+        join(&waiting, &targets);
+        has_joined = true;
+        let evaluation = Evaluation::of(&targets, limits, remote, disk);
+        if is_over || evaluation.is_enough(limits) {
             return evaluation;
-        }
-        let changed = tokio::time::timeout_at(deadline, waiting.changed()).await;
-        waits.clients = began.elapsed();
-        if changed.is_err() {
-            return Evaluation::of(&targets, limits, remote, disk);
         }
     }
 }
@@ -293,30 +323,4 @@ async fn first_look(
     } else {
         look(&ctx.state.remote, &*ctx.state.env.disk)
     }
-}
-
-fn take_wanted(request: &mut FetchRequest, version: i16) -> Vec<Wanted> {
-    let mut wanted = Vec::new();
-    for topic in std::mem::take(&mut request.topics) {
-        let key = TopicKey::new(version, topic.topic_id, &topic.topic);
-        wanted.extend(topic.partitions.iter().map(|partition| Wanted {
-            topic: key.clone(),
-            index: partition.partition,
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
-            offset: partition.fetch_offset,
-            max_bytes: usize::try_from(partition.partition_max_bytes).unwrap_or(0),
-            slot: None,
-        }));
-    }
-    wanted
-}
-
-fn take_forgotten(request: &mut FetchRequest, version: i16) -> Vec<(TopicKey, i32)> {
-    let mut forgotten = Vec::new();
-    for topic in std::mem::take(&mut request.forgotten_topics_data) {
-        let key = TopicKey::new(version, topic.topic_id, &topic.topic);
-        forgotten.extend(topic.partitions.iter().map(|&index| (key.clone(), index)));
-    }
-    forgotten
 }

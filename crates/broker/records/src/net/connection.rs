@@ -36,8 +36,8 @@ use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::transport::Transport;
 use super::{outdated, request_quota, writer};
 
-/// How long an empty receive buffer is kept. An active client sends its next request within this time and
-/// needs no new buffer.
+/// How long an idle connection keeps its empty receive buffer and its implicit fetch session. An active client sends its next
+/// request within this time.
 const KEEP_BUFFER: Duration = Duration::from_secs(1);
 
 /// How long a stopping server waits for a client to close its end.
@@ -262,6 +262,21 @@ impl Reading<'_> {
         if self.info.is_restricted_by(&self.state.cluster.gate) {
             self.check_while_outdated(&raw)?;
         }
+        loop {
+            self.execute(&raw, replies, stop).await?;
+            if raw.api != ApiKey::Fetch || !self.info.fetches.has_stream() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Executes a request, and queues its reply.
+    async fn execute(
+        &mut self,
+        raw: &RawRequest,
+        replies: &mpsc::Sender<Box<Queued>>,
+        stop: &CancellationToken,
+    ) -> Result<(), Ended> {
         let timer = self.state.metrics.request(raw.api);
         // Reserve room in the queue before executing the request, so that there is always a place for its
         // reply.
@@ -271,14 +286,14 @@ impl Reading<'_> {
         let mut outcome = if may_wait(raw.api) {
             tokio::select! {
                 biased;
-                outcome = self.dispatch(&raw) => outcome?,
+                outcome = self.dispatch(raw) => outcome?,
                 // Such a request may wait for minutes. Stop waiting when the server shuts down or the client
                 // has gone.
                 () = stop.cancelled() => return Err(Ended::Shutdown),
                 () = closed_by_client(self.stream) => return Err(Ended::ByPeer),
             }
         } else {
-            self.dispatch(&raw).await?
+            self.dispatch(raw).await?
         };
         if waits_for_members(raw.api)
             && let Outcome::Ready(reply) = &mut outcome
@@ -550,6 +565,7 @@ impl Reading<'_> {
                         return Err(Ended::Idle);
                     }
                     self.buffer.shrink();
+                    self.info.fetches.keep_implicit_session(None);
                     until = deadline;
                 }
             }
