@@ -578,38 +578,43 @@ async fn a_follower_with_credits_gets_each_small_append_without_another_request(
     let node = BrokerId(nodes.id(0));
     let mut client = Client::connect((nodes.node(0).address().ip(), 9093).into()).await;
     let large = "x".repeat(MAX_CONTINUED_BYTES);
-    // The appends of each stream. The first one uses up its credits, and a large record ends the second one.
-    let streams: [&[&str]; 3] = [&["a", "b", "c"], &["d", &large], &["e", "f", "g"]];
-    let (mut session_id, mut end) = (0, 0);
-    for (epoch, values) in (0..).zip(streams) {
-        commit(&nodes, values[0]).await;
+    let (mut session_id, mut end, mut unread) = (0, 0, None);
+    for (epoch, value) in (0..).zip(["small", &large, "small"]) {
         let request = fetch_request(TOPIC, id, 0, end)
             .with_replica_state(ReplicaState::default().with_replica_id(node))
             .with_max_wait_ms(300_000)
             .with_session_id(session_id)
             .with_session_epoch(epoch)
-            .with_unknown_tagged_field(CREDITS_TAG, 2_i32.to_be_bytes().to_vec().into());
+            .with_unknown_tagged_field(CREDITS_TAG, 3_i32.to_be_bytes().to_vec().into());
         let correlation_id = client.send(17, &request).await;
-        for (number, value) in values.iter().enumerate() {
-            if number > 0 {
+        for credits in (0..=3).rev() {
+            if unread.is_none() {
                 commit(&nodes, value).await;
+                unread = Some(value);
             }
             let mut response = client.receive::<FetchRequest>(17, correlation_id).await;
             session_id = response.session_id;
             let partition = response.responses.remove(0).partitions.remove(0);
+            // A response may carry only the high watermark.
+            let received = records(partition.records.unwrap());
+            let read = unread.take_if(|_| !received.is_empty());
             assert_eq!(
-                records(partition.records.unwrap()),
-                [(end, value.to_string())]
+                received,
+                Vec::from_iter(read.map(|it| (end, it.to_owned())))
             );
-            end += 1;
-            let is_continued = number + 1 < values.len();
+            end += i64::from(read.is_some());
+            let is_continued = credits > 0 && read != Some(&large);
             let tags = &response.unknown_tagged_fields;
-            assert_eq!(tags.contains_key(&CONTINUED_TAG), is_continued, "{value}");
+            assert_eq!(tags.contains_key(&CONTINUED_TAG), is_continued);
             let next_offset = partition.unknown_tagged_fields.get(&NEXT_OFFSET_TAG);
-            let expected = is_continued.then(|| end.to_be_bytes().to_vec());
+            let expected = (is_continued && read.is_some()).then(|| end.to_be_bytes().to_vec());
             assert_eq!(next_offset.map(|it| it.to_vec()), expected);
+            if !is_continued {
+                break;
+            }
         }
     }
+    assert!(end > 3, "three requests got only {end} records");
 }
 
 /// A response ends with its segment, although the leader expects it to reach the end of the log. A follower that did not end such

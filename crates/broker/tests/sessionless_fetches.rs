@@ -10,6 +10,7 @@ use dlog_security::AccessMode;
 use dlog_security::acl::{Acl, Operation, Permission, ResourceType};
 use dlog_storage::disk::{SplitMix, each_seed};
 use dlog_storage::record::Batch;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, EndTxnRequest, FetchRequest, FetchResponse,
@@ -20,8 +21,8 @@ use uuid::Uuid;
 
 use crate::common::metadata::allow_anonymous;
 use crate::common::{
-    Client, Server, batch, builder, fetch_request, produce_request, start_with, text, topic_name,
-    until,
+    Client, Produced, Server, batch, builder, fetch_request, produce_request, start_with, text,
+    topic_name, until,
 };
 
 const TOPICS: [&str; 2] = ["orders", "users"];
@@ -156,8 +157,12 @@ impl World {
         *sequence += 1;
         let request = produce_request(key.0, Uuid::nil(), key.1, records, -1)
             .with_transactional_id(Some(TransactionalId(text("writer"))));
-        let response = self.admin.call(12, &request).await;
-        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        loop {
+            let error = Produced::of(&self.admin.call(12, &request).await).error;
+            if error != ResponseError::ConcurrentTransactions.code() {
+                return assert_eq!(error, 0);
+            }
+        }
     }
 
     async fn end_transaction(&mut self) {
@@ -269,8 +274,7 @@ impl World {
                 while let Some(batch) = Batch::split_first(&mut records).unwrap() {
                     *offset = batch.header().next_offset();
                 }
-                // OFFSET_OUT_OF_RANGE
-                if partition.error_code == 1 {
+                if partition.error_code == ResponseError::OffsetOutOfRange.code() {
                     let state = self.server.broker.state();
                     let found =
                         state.find_partition(TopicRef::Name(name), partition.partition_index);

@@ -37,7 +37,7 @@ mod linux {
             rustix::io::write(&self.0, &1_u64.to_ne_bytes()).is_ok()
         }
 
-        /// Has the next signal wake this task. Each write is a new edge for epoll, so the 64-bit counter is never read.
+        /// Registers this task for the next signal. Each write is a new edge for epoll, so the 64-bit counter is never read.
         pub fn watch(&self, context: &mut Context<'_>) {
             while let Poll::Ready(Ok(mut readiness)) = self.0.poll_read_ready(context) {
                 readiness.clear_ready();

@@ -1,8 +1,8 @@
 //! Spreads the background I/O of a node over time, so that a commit does not queue behind a burst.
 //!
 //! All background work reports its bytes, which add to a *debt* that shrinks at a fixed rate. Work with a rate limit of its own, such
-//! as compaction, only reports. Work without one, such as a pass of the journal, also pauses until the debt is gone. Each such job
-//! shortens its pauses as its deadline requires, so other work can delay it, but never starve it.
+//! as compaction, only reports. Work without one, such as a pass of the journal, also pauses until the debt is gone. The debt is
+//! limited, so other work can slow such a job, but never starve it. A job with a deadline shortens its pauses further.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The time over which the load is averaged, in ns.
 const WINDOW_NS: u64 = 10_000_000;
 
-/// The load is high from the first of these percentages of one core on, until it falls below the second.
+/// The load becomes high at 75% of one core, and stays high until it falls below 50%.
 const HIGH_PERCENT: u64 = 75;
 const LOW_PERCENT: u64 = 50;
 

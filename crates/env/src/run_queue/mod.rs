@@ -6,7 +6,8 @@
 //! A future that [`RunQueue::adopt`] wraps is still a Tokio task, its *own* task. But while the load is light, a wake-up puts the
 //! future into one queue, which a single *runner* task polls in order. The own tasks take over in two cases:
 //!
-//! - The runner has been busy for [`MAX_DELAY`]. So a slow or blocked future does not hold up the others.
+//! - The runner has been busy for [`MAX_DELAY`]. No timer enforces this: it is checked at each wake-up and after each poll. If one
+//!   poll blocks and nothing else is woken, the waiting futures depend on [`RunQueue::hand_over_if_late`].
 //! - All futures together use most of one core (see `load`). Tokio then spreads them over all workers.
 //!
 //! Invariants: one thread at a time polls a future; each wake-up is followed by a poll.
@@ -34,7 +35,7 @@ use crate::task::BoxFuture;
 use load::Load;
 use task::Task;
 
-/// The longest time for which the runner keeps waiting futures to itself.
+/// The time after which the runner passes waiting futures to their own tasks.
 const MAX_DELAY: Duration = Duration::from_micros(500);
 
 thread_local! {
@@ -102,6 +103,15 @@ impl RunQueue {
         self.shared.as_ref().is_some_and(|it| it.load.is_high())
     }
 
+    /// Releases the futures that wait behind a blocked one. Call it regularly from a thread outside the runtime.
+    pub fn hand_over_if_late(&self) {
+        let state = self.shared.as_ref().map(|shared| shared.state.lock());
+        let is_late = |phase| matches!(phase, Phase::Busy { until } if until <= Instant::now());
+        if let Some(state) = state.filter(|state| is_late(state.phase)) {
+            hand_over(state, Phase::Late);
+        }
+    }
+
     /// Wraps a future. The result must be spawned as a task of its own, in the runtime of this queue.
     pub fn adopt(&self, future: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         adopt(self.shared.clone(), future)
@@ -147,7 +157,7 @@ impl Drop for RunQueue {
 }
 
 impl Shared {
-    /// Has a woken future polled, by the runner or by its own task.
+    /// Passes a woken future to the runner, or to its own task.
     fn schedule(&self, task: Arc<Task>) {
         if self.load.is_high() {
             return task.wake_own();

@@ -70,7 +70,7 @@ fn one_runner_polls_the_futures_of_a_light_load() {
 }
 
 #[test]
-fn a_blocked_future_does_not_hold_up_the_others() {
+fn a_blocked_future_does_not_hold_up_one_that_is_woken_later() {
     let fixture = Fixture::new();
     let (wake, mut woken) = tokio::sync::mpsc::unbounded_channel();
     let (release, released) = mpsc::channel();
@@ -87,18 +87,34 @@ fn a_blocked_future_does_not_hold_up_the_others() {
     fixture.join(blocked).unwrap();
 }
 
-#[test]
-fn a_future_that_blocks_in_place_releases_those_behind_it() {
-    let fixture = Fixture::new();
+/// Wakes a future from within the runner, and then calls `block` with a function that waits for that future.
+fn wake_and_block(fixture: &Fixture, block: fn(&dyn Fn())) -> JoinHandle<()> {
     let ((wake, woken), (release, released)) = (oneshot::channel(), mpsc::channel());
     fixture.spawn(async move {
         woken.await.unwrap();
         release.send(()).unwrap();
     });
-    let blocked = fixture.in_runner(move || {
+    fixture.in_runner(move || {
         wake.send(()).unwrap();
-        block_in_place(|| released.recv_timeout(PATIENCE).unwrap());
-    });
+        block(&|| released.recv_timeout(PATIENCE).unwrap());
+    })
+}
+
+#[test]
+fn a_future_that_blocks_in_place_releases_those_behind_it() {
+    let fixture = Fixture::new();
+    let blocked = wake_and_block(&fixture, |wait| block_in_place(wait));
+    fixture.join(blocked).unwrap();
+}
+
+#[test]
+fn another_thread_releases_the_futures_behind_a_blocked_one() {
+    let fixture = Fixture::new();
+    let blocked = wake_and_block(&fixture, |wait| wait());
+    while !blocked.is_finished() {
+        fixture.queue.hand_over_if_late();
+        thread::sleep(MAX_DELAY);
+    }
     fixture.join(blocked).unwrap();
 }
 

@@ -152,7 +152,7 @@ impl<'a> Walk<'a> {
             return Ok(false);
         };
         self.count(count)?;
-        // A fetch may name thousands of partitions. Such elements are skipped whole unless they have tagged fields.
+        // A fetch may list thousands of partitions. Such elements are skipped whole unless they have tagged fields.
         let is_fixed = count > 1 && self.is_struct_of_numbers(element);
         for _ in 0..count {
             let last = is_fixed.then(|| self.reader.rest().get(min_len.checked_sub(1)?));

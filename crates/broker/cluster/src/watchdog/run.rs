@@ -82,6 +82,7 @@ impl Watcher {
         let cluster = self.cluster.clone();
         let (watchdog, image) = (&cluster.watchdog, cluster.image());
         let now_ms = watchdog.now_ms();
+        cluster.run_queue.hand_over_if_late();
         let own = self.measure(now_ms);
         watchdog.backlog.lock().tick(now_ms, own.blocked_ms);
         let reports = watchdog.recent_reports(&image, now_ms);

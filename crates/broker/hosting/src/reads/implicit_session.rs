@@ -1,9 +1,10 @@
-//! Implicit fetch sessions, for clients such as librdkafka that name all their partitions in each fetch.
+//! Implicit fetch sessions, for clients such as librdkafka that list all their partitions in each fetch.
 //!
 //! The connection keeps the partitions of its last fetch. The next fetch reads only those that the client has changed, or that
 //! have woken the session. The response repeats the remembered offsets of the others.
 //!
-//! Invariants: a response has the same bytes as without the session; all implicit sessions together stay within one budget.
+//! Invariants: once a partition has woken its fetches for a change, a response has the same bytes as without the session; all implicit
+//! sessions together stay within one budget.
 
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ const PARTITION_BYTES: usize = 400;
 /// The memory of a topic name in addition to its text, in bytes.
 const NAME_BYTES: usize = 48;
 
-/// The position of a slot that the request does not name.
-const UNNAMED: usize = usize::MAX;
+/// The position of a slot that the request does not list.
+const UNLISTED: usize = usize::MAX;
 
 /// The memory that all implicit sessions share.
 #[derive(Debug)]
@@ -97,7 +98,7 @@ pub struct ImplicitSession {
 
 impl ImplicitSession {
     /// Continues with the next request, and returns the partitions to read. Returns `None` if the session must end, because the
-    /// budget is exhausted or the request names a partition twice.
+    /// budget is exhausted or the request lists a partition twice.
     pub(super) fn begin_fetch(
         &mut self,
         request: &[Wanted],
@@ -121,10 +122,10 @@ impl ImplicitSession {
         Some(active)
     }
 
-    /// Makes the partitions of the session those of the request. Returns `None` if it names one twice.
+    /// Makes the partitions of the session those of the request. Returns `None` if it lists one twice.
     fn adopt(&mut self, request: &[Wanted]) -> Option<()> {
         self.order.clear();
-        self.positions.fill(UNNAMED);
+        self.positions.fill(UNLISTED);
         // Most clients keep their order, or rotate it.
         let mut guess = 0;
         for (position, wanted) in request.iter().enumerate() {
@@ -138,24 +139,24 @@ impl ImplicitSession {
                 None => self.partitions.put(wanted),
             };
             if slot >= self.positions.len() {
-                self.positions.resize(slot + 1, UNNAMED);
+                self.positions.resize(slot + 1, UNLISTED);
             }
-            if std::mem::replace(&mut self.positions[slot], position) != UNNAMED {
+            if std::mem::replace(&mut self.positions[slot], position) != UNLISTED {
                 return None;
             }
             self.order.push(slot);
             guess = slot + 1;
         }
         if self.partitions.len() > request.len() {
-            self.forget_unnamed();
+            self.forget_unlisted();
         }
         debug_assert_eq!(self.partitions.len(), self.order.len());
         Some(())
     }
 
-    fn forget_unnamed(&mut self) {
+    fn forget_unlisted(&mut self) {
         for (slot, position) in self.positions.iter().enumerate() {
-            if *position == UNNAMED
+            if *position == UNLISTED
                 && let Some(SessionPartition { wanted, .. }) = self.partitions.get(slot)
             {
                 let key = (wanted.topic.clone(), wanted.index);

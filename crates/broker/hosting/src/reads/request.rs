@@ -1,6 +1,6 @@
 //! Decodes a Fetch request of versions 4 to 18.
 //!
-//! A client without a fetch session names all its partitions in each request. The generated decoder builds a structure with a map
+//! A client without a fetch session lists all its partitions in each request. The generated decoder builds a structure with a map
 //! of tagged fields for each of them, which costs more than the rest of such a fetch.
 
 use dlog_protocol::{FieldError, FieldReader, ProtocolError, RawRequest};

@@ -127,10 +127,9 @@ impl SessionPartitions {
     }
 
     /// Makes the partitions active that have woken the session. Makes all active if the configuration has changed. Returns those
-    /// that were quiet.
+    /// that were quiet. The others were looked up in the old configuration, so the next fetch still reads all partitions.
     pub(super) fn activate(&mut self, woken: &[u64], configuration: &Configuration) -> Vec<Wanted> {
         if self.read_all_in != *configuration {
-            self.read_all_in = configuration.clone();
             return self.activate_slots(0..self.slot_count());
         }
         self.activate_slots(woken.iter().map(|slot| *slot as usize))
@@ -265,5 +264,6 @@ mod tests {
             assert_eq!(partitions.active().len(), reads, "at {now_ms} ms");
         }
         assert_eq!(partitions.activate(&[], &first).len(), 1, "during a wait");
+        assert_eq!(partitions.read_all_in, second, "for the next fetch");
     }
 }

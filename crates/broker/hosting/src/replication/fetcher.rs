@@ -494,8 +494,9 @@ impl Fetcher {
                 self.session = (session_id, self.session.1.checked_add(1).unwrap_or(1));
                 return Ok(());
             }
-            let has_changes = !self.later.is_empty() || !self.forgotten.is_empty();
-            if has_changes && !std::mem::replace(&mut fetch.has_asked, true) {
+            // Ask again after each response: the leader ignores a request that arrives before the session exists.
+            fetch.has_asked = !self.later.is_empty() || !self.forgotten.is_empty();
+            if fetch.has_asked {
                 self.upstream.answer_fetch();
             }
         }

@@ -4,7 +4,7 @@
 //! that the follower appends all records of the marked response, and says at which offset it continues in each partition.
 //!
 //! *The follower ignores the rest of a stream for each partition whose log does not end at that offset.* It asks the leader to end
-//! the stream, and its next request names its real offsets. Releases without streams ignore the credits, or send none.
+//! the stream, and its next request lists its real offsets. Releases without streams ignore the credits, or send none.
 
 /// In a request: the number of credits, as an `i32`.
 pub const CREDITS_TAG: i32 = 1002;

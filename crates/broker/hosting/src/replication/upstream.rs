@@ -142,7 +142,7 @@ impl Reporter {
                 report = self.next_report() => writer.send(&report).await?,
             }
             // One flush completes many partitions, one after the other. The remaining ones should share a report. A yield
-            // wakes another worker, so a single report does without.
+            // wakes another worker, so it is skipped if no message is waiting.
             if !self.messages.is_empty() {
                 tokio::task::yield_now().await;
             }

@@ -4,6 +4,8 @@
 //! while a reply still waits for a flush or a rebalance; this way several produce requests of one client
 //! share a flush. Replies are always sent in the order of the requests. The queue between the two halves is
 //! bounded: if a client does not read its replies, no more of its requests are read.
+//!
+//! The fetch of a follower can have [several replies](dlog_broker_hosting::replication::stream). It is executed once for each.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;

@@ -71,8 +71,7 @@ impl Pending {
             }
             let is_replicated = log.is_replicated();
             if is_replicated {
-                self.replica_timeout
-                    .begin_after(log.acknowledged_append(appended));
+                self.replica_timeout.begin_after(log, appended);
             }
             self.push(target, is_replicated, Either::Right(committed));
         } else if acks != 0 {

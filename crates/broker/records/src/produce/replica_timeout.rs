@@ -1,14 +1,13 @@
 //! How long a producer waits for other replicas.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use dlog_broker_node::partitions::Partition;
-use dlog_storage::{Acknowledged, StorageError};
+use dlog_storage::{Acknowledged, Appended, Log, StorageError};
 use futures_util::FutureExt;
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 /// The shortest interval at which a request checks whether its timeout has begun.
@@ -25,17 +24,23 @@ pub(super) struct ReplicaTimeout {
     flushes: Vec<Acknowledged>,
     /// When the last of them finished.
     flushed_at: Option<Instant>,
-    /// The waker of the last remaining flush.
+    /// The waker of the first flush.
     stopwatch: Option<Arc<Stopwatch>>,
+    has_waited: bool,
 }
 
-/// A waker that only notes the time. The request cannot finish before a follower has reported, so its own flush need not wake it.
-#[derive(Default)]
-struct Stopwatch(Mutex<Option<Instant>>);
+/// A waker that only notes when a flush has finished. The request still needs a follower's report, so the flush need not wake it.
+struct Stopwatch {
+    /// A change of the log's settings also calls the waker.
+    flush: Acknowledged,
+    finished_at: OnceLock<Instant>,
+}
 
 impl Wake for Stopwatch {
     fn wake(self: Arc<Self>) {
-        *self.0.lock() = Some(Instant::now());
+        if self.flush.is_ready() {
+            self.finished_at.get_or_init(Instant::now);
+        }
     }
 }
 
@@ -46,19 +51,25 @@ impl ReplicaTimeout {
             flushes: Vec::new(),
             flushed_at: None,
             stopwatch: None,
+            has_waited: false,
         }
     }
 
     /// The timeout does not begin before this node has flushed an append.
-    pub(super) fn begin_after(&mut self, flush: Acknowledged) {
-        self.flushes.push(flush);
+    pub(super) fn begin_after(&mut self, log: &Log, appended: &Appended) {
+        self.flushes.push(log.acknowledged_append(appended));
+        self.stopwatch.get_or_insert_with(|| {
+            Arc::new(Stopwatch {
+                flush: log.acknowledged_append(appended),
+                finished_at: OnceLock::new(),
+            })
+        });
     }
 
     /// Time at which this node had flushed the appends that other replicas must have; `None` if it has not, or the request did not
     /// wait for other replicas.
     pub(super) fn flushed_at(&mut self) -> Option<Instant> {
-        self.stopwatch.as_ref()?;
-        self.poll_last_flush()
+        self.has_waited.then(|| self.poll_first_flush())?
     }
 
     /// Waits until all in-sync replicas have an append; `None` when they take too long.
@@ -76,8 +87,9 @@ impl ReplicaTimeout {
                 result = &mut committed => return Some(result),
             };
         }
+        self.has_waited = true;
         let mut until = loop {
-            if let Some(flushed_at) = self.poll_last_flush() {
+            if let Some(flushed_at) = self.poll_first_flush() {
                 break flushed_at + self.timeout;
             }
             // A timeout that begins later cannot end before this time.
@@ -96,17 +108,19 @@ impl ReplicaTimeout {
         }
     }
 
-    /// Returns the time at which the only remaining flush finished, or `None` while it runs.
-    fn poll_last_flush(&mut self) -> Option<Instant> {
-        if self.flushed_at.is_none() {
-            let stopwatch = self.stopwatch.get_or_insert_default();
+    /// Returns the time at which all flushes had finished, or `None` while the first one runs. The others must have finished.
+    fn poll_first_flush(&mut self) -> Option<Instant> {
+        if let (Some(flush), Some(stopwatch)) = (self.flushes.first_mut(), &self.stopwatch) {
             let waker = Waker::from(stopwatch.clone());
-            let mut context = Context::from_waker(&waker);
-            let is_running = |flush: &mut Acknowledged| flush.poll_unpin(&mut context).is_pending();
-            if !self.flushes.last_mut().is_some_and(is_running) {
-                self.flushed_at = Some(stopwatch.0.lock().unwrap_or_else(Instant::now));
+            if flush
+                .poll_unpin(&mut Context::from_waker(&waker))
+                .is_pending()
+            {
+                return None;
             }
+            self.flushed_at = stopwatch.finished_at.get().copied();
+            self.flushes.clear();
         }
-        self.flushed_at
+        Some(*self.flushed_at.get_or_insert_with(Instant::now))
     }
 }
