@@ -298,9 +298,13 @@ impl JournalCore {
         for Pending { stream, log, taken } in entries.drain(..) {
             // The panic of one listener must not end the only writer. The panic hook has reported it.
             let _ = catch_unwind(AssertUnwindSafe(|| log.report_entry(&stream)));
-            stream.add_dirty_bytes(taken.end.position.saturating_sub(taken.start));
-            if let Some(range) = taken.write_back_range(&stream) {
-                stream.take_dirty_bytes();
+            let dirty_bytes =
+                stream.add_dirty_bytes(taken.end.position.saturating_sub(taken.start));
+            let pacer = self.env.flusher.pacer();
+            if let Some(range) =
+                taken.write_back_range(&stream, dirty_bytes, || pacer.pause().is_zero())
+            {
+                pacer.spend(stream.take_dirty_bytes());
                 self.write_back(&log, taken.end.segment, range);
             }
         }

@@ -252,12 +252,10 @@ impl Files {
         left as f64 / self.max_files.max(1) as f64
     }
 
-    /// Whether the creation of a file may pause after `created_bytes`. Another file must be ready, and the creation must be on course
-    /// to end before half of the current file is used.
-    pub(super) fn may_pause_creation(&self, created_bytes: u64) -> bool {
+    /// The bytes of the frames in the current file.
+    pub(super) fn current_bytes(&self) -> Option<u64> {
         let current = self.listed.iter().find(|file| file.phase == Phase::Current);
-        let used_bytes = current.map_or(0, |file| file.listed.synced_bytes);
-        self.count(Phase::Ready) > 0 && used_bytes * 2 < created_bytes
+        current.map(|file| file.listed.synced_bytes)
     }
 
     /// Begins a pass over the closed and the held files. Returns their streams, each once.

@@ -55,6 +55,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -194,8 +195,8 @@ struct State {
     /// The first write or sync that failed.
     failure: Option<String>,
     is_stopped: bool,
-    /// Whether the timer of the next pass runs.
-    is_tick_due: bool,
+    /// The time at which the timer of the next pass expires, if it runs.
+    tick_at: Option<Duration>,
     /// The writer's wait for the end of a preparation.
     writer_wait: Option<Ticket>,
     counts: JournalFigures,
@@ -216,7 +217,7 @@ impl State {
             was_damaged: false,
             failure: None,
             is_stopped: false,
-            is_tick_due: false,
+            tick_at: None,
             writer_wait: None,
             counts: JournalFigures::default(),
         }

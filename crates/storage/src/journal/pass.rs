@@ -44,7 +44,7 @@ pub(super) struct Pass {
 impl JournalCore {
     /// Runs when the timer of a pass expires, so that no entry stays live for long.
     pub(super) fn tick(&self) {
-        self.state.lock().is_tick_due = false;
+        self.state.lock().tick_at = None;
         self.pass_all_files();
     }
 

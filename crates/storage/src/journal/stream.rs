@@ -50,8 +50,9 @@ impl Stream {
         self.is_released.load(Ordering::Acquire)
     }
 
-    pub(super) fn add_dirty_bytes(&self, bytes: u64) {
-        self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Returns the new sum.
+    pub(super) fn add_dirty_bytes(&self, bytes: u64) -> u64 {
+        self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
     pub(super) fn take_dirty_bytes(&self) -> u64 {

@@ -104,7 +104,8 @@ impl JournalCore {
         if self.mode() == Mode::Full && state.files.has_closed() {
             self.jobs.pass.request();
         }
-        if (is_wanted || has_files) && !std::mem::replace(&mut state.is_tick_due, true) {
+        if (is_wanted || has_files) && state.tick_at.is_none() {
+            state.tick_at = Some(self.env.threads.now() + self.options.pass_interval);
             self.jobs.tick.request_after(self.options.pass_interval);
         }
         if let Some(ticket) = state.writer_wait.take() {
@@ -220,12 +221,23 @@ impl JournalCore {
             file.sync_data().context("sync", &path)?;
             let pacer = self.env.flusher.pacer();
             pacer.spend(end - start);
-            let may_pause = end < listed.size && self.state.lock().files.may_pause_creation(end);
-            if may_pause && self.mode() == Mode::Open {
+            if end < listed.size && self.may_pause_creation(end) {
                 self.env.threads.sleep(pacer.pause().min(MAX_ZEROS_PAUSE));
             }
         }
         disk::sync_dir(&*self.env.disk, &self.folder)
+    }
+
+    /// Whether the creation of a file may pause after `created_bytes`. The writer must not need that file soon: the current one fills
+    /// up slowly, and the next tick, which closes it, is far away or finds another one ready.
+    fn may_pause_creation(&self, created_bytes: u64) -> bool {
+        let mut state = self.state.lock();
+        let steps = (self.sizes.file_bytes / ZEROS_PER_SYNC) as u32;
+        let ends_by = self.env.threads.now() + 2 * steps * MAX_ZEROS_PAUSE;
+        let is_slow = |used_bytes| used_bytes * 2 < created_bytes;
+        self.mode() == Mode::Open
+            && state.files.current_bytes().is_some_and(is_slow)
+            && (state.tick_at > Some(ends_by) || state.files.next_ready().is_some())
     }
 
     /// Has the write-back of a range begin in the background, so that the next pass causes no burst.
@@ -247,7 +259,6 @@ impl JournalCore {
         } in wanted
         {
             if let Some(log) = log.upgrade() {
-                self.env.flusher.pacer().spend(range.end - range.start);
                 log.start_write_back(segment, range);
             }
         }
