@@ -298,8 +298,10 @@ async fn run_history(seed: u64) {
         cached_steps +=
             usize::from(world.server.broker.state().fetch_sessions.implicit_bytes() > 0);
         if is_empty && request.isolation_level == 0 {
-            // The same fetch again, which waits until one of its partitions gets a record.
-            let request = request.with_max_wait_ms(300_000);
+            // The next fetch waits until one of its partitions gets a record. Its last partition is read from the start.
+            let mut request = request.with_max_wait_ms(300_000);
+            let last = request.topics.last_mut().unwrap().partitions.last_mut();
+            last.unwrap().partition_max_bytes -= 1;
             world.consumer.send(version, &request).await;
             let topic = &request.topics[world.random.index(request.topics.len())];
             let name = TOPICS.into_iter().find(|name| *topic.topic == **name);
