@@ -4,7 +4,8 @@
 //!
 //! A range can span the file and the buffer, so a drain never shortens a response. The connection sends the written part from the
 //! file, and copies the rest instead of sharing pages, so a slow socket holds only the bytes that it is sending. The copy counts
-//! towards the budget until it is sent, except for small ranges that the broker inlines in the response.
+//! towards the budget until it is sent, except for small ranges that the broker inlines in the response. A fetch copies only
+//! when it responds, so a waiting fetch copies nothing.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;

@@ -1,7 +1,8 @@
 //! Finds nodes that run but work badly. `docs/design/degraded-nodes.md` has the reasons.
 //!
 //! Each node measures itself, and exchanges the result with all other nodes. Each node also compares all reports, so a new
-//! controller decides at once.
+//! controller decides at once. Like the health endpoints and the logger, the watchdog has its own thread, because all workers can
+//! block in writes.
 //!
 //! | module | job | pure |
 //! |---|---|---|

@@ -302,7 +302,7 @@ fn encode_clients(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> f
     encode::gauge(
         encoder,
         "fetch_cache_bytes",
-        "Estimated memory of the cached fetches of clients without a fetch session",
+        "Memory of cached fetches without a session",
         state.fetch_sessions.implicit_bytes(),
     )
 }
