@@ -53,7 +53,7 @@ fn request_for(positions: impl Iterator<Item = (Key, Uuid, i64)>) -> FetchReques
         let mut topic = fetch_request(name, id, index, offset).topics.remove(0);
         match request.topics.last_mut() {
             Some(last) if last.topic == topic.topic => {
-                last.partitions.append(&mut topic.partitions)
+                last.partitions.append(&mut topic.partitions);
             }
             _ => request.topics.push(topic),
         }

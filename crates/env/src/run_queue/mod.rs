@@ -6,7 +6,7 @@
 //! A future that [`RunQueue::adopt`] wraps is still a Tokio task, its *own* task. But while the load is light, a wake-up puts the
 //! future into one queue, which a single *runner* task polls in order. The own tasks take over in two cases:
 //!
-//! - The runner has been busy for [`MAX_DELAY`]. No timer enforces this: it is checked at each wake-up and after each poll. If one
+//! - The runner has been busy for `MAX_DELAY`. No timer enforces this: it is checked at each wake-up and after each poll. If one
 //!   poll blocks and nothing else is woken, the waiting futures depend on [`RunQueue::hand_over_if_late`].
 //! - All futures together use most of one core (see `load`). Tokio then spreads them over all workers.
 //!

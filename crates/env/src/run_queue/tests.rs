@@ -194,9 +194,9 @@ fn an_aborted_task_drops_its_future_and_the_others_outlive_the_queue() {
         poll_fn(|context| {
             // The waker keeps the task's state alive.
             began.send(context.waker().clone()).unwrap();
-            Poll::Pending
+            Poll::<()>::Pending
         })
-        .await
+        .await;
     });
     let survivor = fixture.spawn(async move { assert!(dropped.await.is_err()) });
     let _waker = has_begun.recv().unwrap();
