@@ -59,8 +59,8 @@ fn a_key_that_is_deleted_while_a_follower_is_paused_stays_deleted() {
     assert!(stores(&cluster, follower, "erased-key"));
 
     cluster.pause(follower).unwrap();
-    // The follower's pending fetch gets this record, and not the tombstone.
-    put(&operator, "busy:1");
+    // The follower's pending fetch gets this record, and not the tombstone: a large response ends its stream.
+    put(&operator, &format!("busy:{}", "x".repeat(50_000)));
     put(&operator, "erased-key:NULL");
     let is_erased = || {
         put(&operator, "busy:2");
