@@ -39,17 +39,20 @@ impl World {
         let member = others.remove(0);
         let controller = others.iter().copied().find(|it| self.is_controller(*it));
 
-        let client = self.connect_to(leader)?;
-        let observer = controller.map(|it| self.connect_to(it)).transpose()?;
+        let client = self.connect_to(leader, DIVERGED)?;
+        let observer = controller.map(|it| self.connect_to(it, DIVERGED));
+        let observer = observer.transpose()?;
         for node in &others {
             self.impose(Fault::Cut(Cut::Link(leader.at + 1), FOREVER_MS), *node);
         }
         // The first record goes to the waiting fetches of the other followers. They receive it when their links work again.
-        for count in [1, UNCOMMITTED_RECORDS] {
-            let before = self.durable_end(member, key);
-            self.append_once(&client, count);
-            self.step_until(|world| world.durable_end(member, key) > before)?;
-        }
+        let before = self.durable_end(member, key);
+        let first = single_attempt::end_streams(self.shared.clone(), client.clone(), DIVERGED, 0);
+        self.begin("a producer", first);
+        self.step_until(|world| world.durable_end(member, key) > before)?;
+        let before = self.durable_end(member, key);
+        self.append_once(&client, UNCOMMITTED_RECORDS);
+        self.step_until(|world| world.durable_end(member, key) > before)?;
         self.impose(Fault::Pause(FOREVER_MS), member);
         self.kill(&[leader]);
         for node in &others {
@@ -115,7 +118,7 @@ impl World {
 
     /// Commits one record and kills its leader. In half of the runs, a client first tries to delete all records.
     fn commit_and_stop(&mut self, leader: Node, key: PartitionKey) -> Result<()> {
-        let client = self.connect_to(leader)?;
+        let client = self.connect_to(leader, DIVERGED)?;
         let before = self.watch.committed_end(key);
         self.append_once(&client, 1);
         self.step_until(|world| world.watch.committed_end(key) > before)?;
@@ -136,13 +139,13 @@ impl World {
     }
 
     /// A client that bootstraps from one node, because a paused node would delay it.
-    fn connect_to(&mut self, node: Node) -> Result<Client> {
+    pub(super) fn connect_to(&mut self, node: Node, topic: &'static str) -> Result<Client> {
         let config = ClientConfig {
             bootstrap: self.machines[node.at].address().to_string(),
             ..self.shared.config.clone()
         };
         let shared = self.shared.fork(config, self.shared.replicas);
-        self.call("connecting", tiered::connect(shared, DIVERGED))
+        self.call("connecting", tiered::connect(shared, topic))
     }
 
     fn leader_in_metadata(&self, (topic, index): PartitionKey) -> Option<i32> {

@@ -10,6 +10,7 @@ use dlog_metadata::commit_rules::{self, CommitRule};
 use super::faulty_disk::LATE_START_MS;
 use super::progress::{FOREVER_MS, Node, PARTITIONS, TRIPLE, demands};
 use super::{LARGE_CLUSTER, World};
+use crate::clients::single_attempt;
 use crate::disks::Damage;
 use crate::faults::{Cut, Fault};
 
@@ -21,6 +22,9 @@ const ROUNDS: usize = 3;
 
 /// Longest pause of a follower, in ms. It is too short for a verdict.
 const PAUSE_MS: u64 = 900;
+
+/// The share of the pauses that end the follower's stream, in percent. In the others, its socket keeps the records that it misses.
+const STREAM_END_PERCENT: u64 = 75;
 
 /// Number of pauses of which one must see a commit. The clients write at random times.
 const ATTEMPTS: usize = 10;
@@ -81,13 +85,20 @@ impl World {
             let [leader, holder, member] = replicas[..] else {
                 continue;
             };
-            let server = self.machines[member.at].server();
+            let client = self.connect_to(leader, TRIPLE)?;
+            let server = self.machines[leader.at].server();
             let Some(replica) = server.and_then(|it| it.partitions.by_key(key)) else {
                 continue;
             };
-            let end = replica.online_log()?.log_end_offset();
             self.impose(Fault::Pause(FOREVER_MS), member);
-            for _ in 0..PAUSE_MS {
+            let until_ms = self.now_ms() + PAUSE_MS;
+            if self.random.chance(STREAM_END_PERCENT) {
+                let ending =
+                    single_attempt::end_streams(self.shared.clone(), client, TRIPLE, index);
+                self.call("ending a stream", ending)?;
+            }
+            let end = replica.online_log()?.log_end_offset();
+            while self.now_ms() < until_ms {
                 self.step()?;
                 if self.watch.committed_end(key) > end
                     && commit_rules::of(&*self.image()?, key) == CommitRule::Quorum
