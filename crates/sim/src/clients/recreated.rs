@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dlog_client::{Client, ClientError, ConfigResource, Consumer, Position, TopicInfo};
 use dlog_history::{Event, Op, Phase};
@@ -32,6 +33,9 @@ const MAX_LIFE_MS: u64 = 4_000;
 
 /// Limit of records in one request.
 const MAX_RECORDS: u64 = 6;
+
+/// Interval at which a reader that has not reached its end offsets checks whether its life was deleted.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 const PROTECTION: &str = "dlog.deletion.protection";
 
@@ -66,6 +70,15 @@ impl RecreatedTopic {
             info.id
         );
         Err(ClientError::Usage("the metadata is stale".to_owned()))
+    }
+
+    async fn until_deleted(&self, life: Uuid) {
+        loop {
+            tokio::time::sleep(DELETION_CHECK_INTERVAL).await;
+            if self.dead.lock().contains(&life) {
+                return;
+            }
+        }
     }
 
     /// The name of one life in the history.
@@ -258,7 +271,14 @@ async fn read_life(
     let mut consumer = consumer.await?;
     let ends = consumer.find(Position::End).await?;
     let name = topic.log_name(life);
-    let all = read_to(&mut consumer, &ends, &name).await?;
+    let all = tokio::select! {
+        biased;
+        all = read_to(&mut consumer, &ends, &name) => all?,
+        // The consumer then fetches from the next life, which may never reach these offsets.
+        () = topic.until_deleted(life) => {
+            return Err(ClientError::Usage("the topic was deleted".to_owned()));
+        }
+    };
     // The metadata that the consumer used.
     let read = client.topic(topic.name).await?;
     let leaders = |topic: &TopicInfo| {
