@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::nodes::Nodes;
 use dlog_broker::cluster::PEER_LISTENER;
 use dlog_broker::{Broker, ListenerConfig};
 use dlog_broker_cluster::{Answer, Command, Registration};
-use dlog_controller::MetadataState;
 use dlog_controller::elections::LostData;
+use dlog_controller::{MetadataState, Start};
 use dlog_env::Env;
 use dlog_launch::addresses::free_port;
 use dlog_metadata::BrokerLife;
+use dlog_storage::LogEnv;
 use dlog_storage::disk::{SimDisk, SimFault};
 use futures_util::FutureExt as _;
 use kafka_protocol::ResponseError;
@@ -248,6 +250,39 @@ async fn a_backup_of_a_node_that_was_rejoining_is_detected_as_outdated() {
     drop(nodes.kill(at));
     nodes.revive(at, backup).await;
     assert_ne!(directory_id(&nodes), before, "it joins again");
+}
+
+/// The controller admits a node before it sends the metadata. The node's vote must not count if a backup from that time is restored.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_before_the_first_metadata_is_detected_as_outdated() {
+    let mut nodes = Nodes::start(3).await;
+    let at = (controller(&nodes, None).await + 1) % 3;
+    let directory_id = |nodes: &Nodes| nodes.node(at).broker.state().identity.directory_id;
+    for (has_raft_directory, has_join) in [(false, true), (false, false), (true, false)] {
+        let before = directory_id(&nodes);
+        let peers = nodes.config(at, nodes.node(at).dir.path()).data_dir;
+        let peers = peers.join("peers");
+        common::until("the node has recorded its peers", || peers.exists()).await;
+        let backup = snapshot(nodes.node(at).dir.path()).await;
+        let mut config = nodes.config(at, backup.path());
+        let (data, raft) = (&config.data_dir, config.data_dir.join("raft"));
+        std::fs::copy(data.join("meta.properties"), data.join("rejoin.properties")).unwrap();
+        std::fs::remove_dir_all(&raft).unwrap();
+        if has_raft_directory {
+            let voter = nodes.node(at).broker.state().identity.voter();
+            dlog_controller::open(&LogEnv::real(), &raft, voter, Start::First).unwrap();
+        }
+        if !has_join {
+            config.join.clear();
+        }
+        let current = nodes.kill(at);
+        nodes.revive(at, current).await;
+        drop(nodes.kill(at));
+        let restored = common::Server::launch(Env::real(), config, backup);
+        let restored = tokio::time::timeout(Duration::from_secs(60), restored).await;
+        nodes.nodes[at] = Some(restored.expect("the restored node serves"));
+        assert_ne!(directory_id(&nodes), before, "it joins again");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

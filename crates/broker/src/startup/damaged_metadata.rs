@@ -38,6 +38,13 @@ pub(super) fn has_other_voter(disk: &dyn Disk, dir: &Path) -> bool {
     Peers::read(disk, dir).is_some_and(|it| it.has_other_voter)
 }
 
+/// The recorded peer addresses of the other nodes.
+pub(super) fn other_addresses(disk: &dyn Disk, dir: &Path, own: i32) -> Vec<String> {
+    let members = Peers::read(disk, dir).unwrap_or_default().members;
+    let others = members.into_iter().filter(|(member, _)| member.node != own);
+    others.map(|(_, address)| address).collect()
+}
+
 /// Keeps the file `peers` up to date until Raft stops. A node that has never had a peer writes no file.
 pub(super) async fn record_peers(cluster: Arc<Cluster>, logs: LogEnv, dir: PathBuf) {
     let (controller, mut recorded) = (&cluster.controller, None);

@@ -320,7 +320,7 @@ async fn register_or_leave(
         links: &cluster.links,
         stored,
         runs: &history.runs,
-        join: &folder.config.join,
+        join: &history.seeds,
         ends,
         save_newer: &rejoin::newer_note(folder),
     };

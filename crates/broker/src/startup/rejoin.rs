@@ -30,7 +30,7 @@ use dlog_metadata::record::ENCODING_VERSION;
 use dlog_storage::LogEnv;
 use dlog_storage::disk::{self, Disk};
 
-use super::damaged_metadata::DamagedMetadata;
+use super::damaged_metadata::{self, DamagedMetadata};
 use super::data_directory::Owner;
 use super::{Folder, blocking};
 use crate::startup::peer_port::PeerPort;
@@ -52,8 +52,10 @@ const OUTDATED_FOLDER: &str = "raft-outdated";
 #[derive(Default)]
 pub(super) struct History {
     pub(super) runs: Runs,
-    /// The metadata; none before a controller has sent some.
+    /// The metadata, which is empty until a controller has sent some. `None` if the directory has no owner.
     pub(super) stored: Option<Arc<StoredMetadata>>,
+    /// Peer addresses to ask besides those in the metadata: those of `--join`, and while the metadata is empty, those in the file `peers`.
+    pub(super) seeds: Vec<String>,
     /// The new identity, if an earlier process has begun to join again.
     pub(super) new_identity: Option<Identity>,
     /// Why the metadata cannot be read. `stored` is then a substitute.
@@ -63,14 +65,19 @@ pub(super) struct History {
 impl History {
     /// Reads the history. Nothing else has the folder open.
     pub(super) async fn read(folder: &Folder) -> Result<Self> {
-        let voter = match &folder.owner {
-            Owner::Member(identity, Start::Again) => Some(identity.voter()),
-            _ => None,
+        let (voter, mut stored) = match &folder.owner {
+            Owner::Member(identity, Start::Again) => (Some(identity.voter()), None),
+            // The node was admitted but has no metadata yet. This may be a backup, so it is compared like any other directory.
+            Owner::Member(identity, Start::First) => {
+                let empty = StoredMetadata::of_members(identity.voter(), Vec::new());
+                (None, Some(Arc::new(empty)))
+            }
+            Owner::Unclaimed => (None, None),
         };
         let (logs, dir) = (folder.logs.clone(), folder.config.data_dir.clone());
-        let mut damage = folder.damage.clone();
+        let (mut damage, mut seeds) = (folder.damage.clone(), folder.config.join.clone());
         blocking(&folder.process, move || {
-            let (disk, mut stored) = (&*logs.disk, None);
+            let disk = &*logs.disk;
             if let (Some(voter), None) = (voter, &damage) {
                 match StoredMetadata::read(&logs, &dir.join(FOLDER), voter, |_, _| ()) {
                     Ok(read) => stored = Some(Arc::new(read)),
@@ -79,10 +86,15 @@ impl History {
                     }
                 }
             }
+            if let Some(empty) = stored.as_ref().filter(|it| it.end() == 0) {
+                let own = empty.voter.node;
+                seeds.extend(damaged_metadata::other_addresses(disk, &dir, own));
+            }
             let (substitute, damage) = damage.map(|it| (it.substitute, it.reason)).unzip();
             Ok(Self {
                 runs: Runs::read(disk, &dir)?,
                 stored: stored.or(substitute),
+                seeds,
                 new_identity: new_identity(disk, &dir),
                 damage,
             })
@@ -230,7 +242,7 @@ impl Returning<'_> {
             links: self.links,
             stored: self.stored,
             runs: &self.history.runs,
-            join: &self.folder.config.join,
+            join: &self.history.seeds,
             ends: self.ends,
             save_newer: &newer_note(self.folder),
         };

@@ -87,7 +87,7 @@ pub struct Starting<'a> {
     pub links: &'a Links,
     pub stored: &'a StoredMetadata,
     pub runs: &'a Runs,
-    /// The peer addresses of `--join`.
+    /// Peer addresses that the metadata may lack, such as those of `--join`.
     pub join: &'a [String],
     pub ends: &'a KnownEnds,
     /// Notes in the data folder which node has newer metadata.
