@@ -2,6 +2,7 @@
 //!
 //! *A fetch joins a list before it looks: what changes in between wakes it.*
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -9,6 +10,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Partition;
+
+/// How many entries a joining fetch searches for its own. Searching all would take quadratic time with many consumers. So a longer
+/// list can contain a fetch repeatedly, which only makes that fetch look again.
+const RECENT_ENTRIES: usize = 16;
+
+/// A fetch, and the slot under which it has joined a list.
+type Entry = (Weak<FetchWaiter>, Option<u64>);
 
 /// A fetch that waits for something to read.
 #[derive(Debug, Default)]
@@ -23,7 +31,7 @@ struct FetchWaiter {
 #[derive(Debug, Default)]
 pub struct WaitList {
     has_waiters: AtomicBool,
-    waiters: Mutex<Vec<(Weak<FetchWaiter>, Option<u64>)>>,
+    waiters: Mutex<Vec<Entry>>,
 }
 
 impl WaitList {
@@ -52,20 +60,27 @@ impl WaitList {
     fn register(&self, waiter: &Arc<FetchWaiter>, slot: Option<u64>) {
         let mut waiters = self.waiters.lock();
         // A weak pointer keeps the address taken, so equal addresses are the same fetch.
-        if let Some(known) = waiters
-            .iter_mut()
-            .find(|(w, _)| w.as_ptr() == Arc::as_ptr(waiter))
-        {
+        let mut recent = waiters.iter_mut().rev().take(RECENT_ENTRIES);
+        if let Some(known) = recent.find(|(w, _)| w.as_ptr() == Arc::as_ptr(waiter)) {
             known.1 = slot;
             return;
         }
-        // Fetches that ended by their timeout are swept here, so the list stays as long as it is used.
-        if waiters.len() >= 16 && waiters.len().is_power_of_two() {
-            waiters.retain(|(w, _)| w.strong_count() > 0);
+        if waiters.len() >= RECENT_ENTRIES && waiters.len() == waiters.capacity() {
+            sweep(&mut waiters);
         }
         waiters.push((Arc::downgrade(waiter), slot));
         self.has_waiters.store(true, Ordering::SeqCst);
     }
+}
+
+/// Keeps only the last entry of each fetch that has not ended. Leaves room for as many new entries, so a join takes constant time on
+/// average.
+fn sweep(entries: &mut Vec<Entry>) {
+    let mut seen = HashSet::with_capacity(entries.len());
+    entries.reverse();
+    entries.retain(|(waiter, _)| waiter.strong_count() > 0 && seen.insert(waiter.as_ptr()));
+    entries.reverse();
+    entries.reserve_exact(entries.len());
 }
 
 /// A fetch's place in waiting lists. A clone is the same place.
@@ -98,5 +113,28 @@ impl Waiting {
     /// Resolves when anything changed since the last time this resolved.
     pub async fn changed(&self) {
         self.waiter.more.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_stays_bounded_and_wakes_each_fetch_with_its_last_slot() {
+        let list = WaitList::default();
+        let fetches: Vec<_> = (0..100).map(|_| Waiting::default()).collect();
+        for slot in 0..50 {
+            for fetch in &fetches {
+                list.register(&fetch.waiter, Some(slot));
+                Waiting::default().join_list(&list);
+            }
+        }
+        assert!(list.waiters.lock().capacity() <= 2 * fetches.len());
+        sweep(&mut list.waiters.lock());
+        list.wake();
+        for fetch in &fetches {
+            assert_eq!(fetch.take_woken(), [49]);
+        }
     }
 }
