@@ -4,7 +4,7 @@
 //! election, and the next one depends on its vote.
 
 use anyhow::{Context as _, Result, ensure};
-use dlog_client::{Client, ClientConfig};
+use dlog_client::Client;
 use dlog_metadata::commit_rules::{self, CommitRule};
 
 use super::progress::{FOLLOW_BOUND_MS, FOREVER_MS, Node};
@@ -136,16 +136,6 @@ impl World {
         let shared = self.shared.clone();
         let appending = single_attempt::append(shared, client.clone(), DIVERGED, count);
         self.begin("a producer", appending);
-    }
-
-    /// A client that bootstraps from one node, because a paused node would delay it.
-    pub(super) fn connect_to(&mut self, node: Node, topic: &'static str) -> Result<Client> {
-        let config = ClientConfig {
-            bootstrap: self.machines[node.at].address().to_string(),
-            ..self.shared.config.clone()
-        };
-        let shared = self.shared.fork(config, self.shared.replicas);
-        self.call("connecting", tiered::connect(shared, topic))
     }
 
     fn leader_in_metadata(&self, (topic, index): PartitionKey) -> Option<i32> {

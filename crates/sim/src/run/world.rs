@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dlog_client::{ClientConfig, ConfigResource};
+use dlog_client::{Client, ClientConfig, ConfigResource};
 use dlog_env::{Net, SimNet, SplitMix};
 use dlog_metadata::MetadataImage;
 use parking_lot::Mutex;
@@ -14,10 +14,11 @@ use tokio::task::JoinHandle;
 
 use super::lost_disks::Lost;
 use super::moving::{SOURCE, Source};
+use super::progress::Node;
 use super::store::Store;
 use super::{FINISH_TIMEOUT_MS, FOUNDERS, HEAL_TIMEOUT_MS, LARGE_CLUSTER, Options, SHOWN_MS};
 use crate::clients::queue::Queue;
-use crate::clients::{Machines, Order, Shared, secure};
+use crate::clients::{Machines, Order, Shared, secure, tiered};
 use crate::faults::{Fault, FaultInjector};
 use crate::ledger::Observer;
 use crate::machine::{BEGIN_MS, Machine, SimTime};
@@ -378,6 +379,16 @@ impl World {
         self.call("changing a setting", async move {
             shared.change_setting(resource, name, value).await;
         })
+    }
+
+    /// A client that bootstraps from one node, because a paused node would delay it.
+    pub(super) fn connect_to(&mut self, node: Node, topic: &'static str) -> Result<Client> {
+        let config = ClientConfig {
+            bootstrap: self.machines[node.at].address().to_string(),
+            ..self.shared.config.clone()
+        };
+        let shared = self.shared.fork(config, self.shared.replicas);
+        self.call("connecting", tiered::connect(shared, topic))
     }
 
     /// Runs a client to its end.
