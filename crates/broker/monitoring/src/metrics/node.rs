@@ -296,13 +296,13 @@ fn encode_clients(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> f
     encode::gauge(
         encoder,
         "fetch_sessions",
-        "Incremental fetch sessions",
+        "Incremental fetch sessions of consumers",
         sessions,
     )?;
     encode::gauge(
         encoder,
         "fetch_cache_bytes",
-        "Memory of cached fetches without a session",
+        "Memory for the partition lists of fetches without a session",
         state.fetch_sessions.implicit_bytes(),
     )
 }

@@ -57,7 +57,7 @@ settings! {
     /// rack. An empty value always selects the leader.
     replica_selector_class: String = ("replica.selector.class", Some("org.apache.kafka.common.replica.RackAwareReplicaSelector"), OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector", ""]), ReadOnly);
 
-    /// Maximum incremental fetch sessions that are kept (KIP-227). Each slot also allows 64 KiB for caching fetches without a session.
+    /// Maximum incremental fetch sessions that are kept (KIP-227). Each slot also adds 64 KiB to a shared cache of the partition lists of fetches without a session. If it is full, such fetches need more CPU time.
     max_incremental_fetch_session_cache_slots: u32 = ("max.incremental.fetch.session.cache.slots", Some("1000"), AtLeast(0), ReadOnly);
 
     /// Time after which an unused fetch session may be replaced by a new one, in ms.
