@@ -492,7 +492,7 @@ fn elect(
     partitions: Option<&[PartitionName]>,
 ) -> (Vec<MetadataRecord>, Answer) {
     let (mut records, names, each) = planner.elect(election, partitions);
-    tiering::mark_after_election(planner.image, &mut records);
+    tiering::mark_after_election(planner.image, &mut records, election == Election::Unclean);
     (records, Answer::Elected(names, each))
 }
 

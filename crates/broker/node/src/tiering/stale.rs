@@ -15,11 +15,17 @@ pub fn must_compare(image: &MetadataImage, partition: (Uuid, i32), log: &Log, ep
     image.tiering().is_stale(partition) && log.role() != Role::Leader { epoch }
 }
 
-/// Adds the mark to the records of an election, for leaders that were not in sync or may lack records of a quorum.
-pub fn mark_after_election(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
+/// Adds the mark to the records of an election, for leaders that were not in sync or may lack records of a quorum. Only an
+/// election that `is_forced` by an operator skips the votes of a quorum.
+pub fn mark_after_election(
+    image: &MetadataImage,
+    records: &mut Vec<MetadataRecord>,
+    is_forced: bool,
+) {
     mark_stale(image, records, |topic, before, after| {
-        let skips_votes =
-            before.leader.is_none() && commit_rules::of_topic(image, topic.id).is_some();
+        let skips_votes = is_forced
+            && before.leader.is_none()
+            && commit_rules::of_topic(image, topic.id).is_some();
         after
             .leader
             .is_some_and(|it| skips_votes || !before.isr.contains(&it))

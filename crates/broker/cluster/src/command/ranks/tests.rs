@@ -1,7 +1,7 @@
 use dlog_broker_testing::{apply, registered, serves, topic_records};
 use dlog_controller::elections::LostData;
 use dlog_metadata::commit_rules::{self, TopicRule};
-use dlog_metadata::record::VOTES_VERSION;
+use dlog_metadata::record::{ConfigResource, VOTES_VERSION};
 use dlog_metadata::replica_flags::ReplicaFlags;
 use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::verdicts::{Sign, Stage};
@@ -287,6 +287,48 @@ fn a_required_leader_epoch_begins_while_a_quorum_waits_for_its_successor() {
         assert_eq!((after.leader, after.leader_epoch), expected, "{command:?}");
         world.run(&Command::ApplyVerdicts);
         assert_eq!(world.now(), after);
+    }
+}
+
+/// A marked partition is unavailable while object storage is.
+#[test]
+fn only_an_election_that_skips_the_votes_of_a_quorum_marks_its_leader_as_stale() {
+    let partition = (Uuid::nil(), 0);
+    let enabled = |name: &str| MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic("t".to_owned()),
+        name: name.to_owned(),
+        value: Some("true".to_owned()),
+    };
+    for (election, skips_votes) in [
+        (Election::Preferred, false),
+        (Election::UncleanWhereAllowed, false),
+        (Election::Unclean, true),
+    ] {
+        let mut world = World::new(&[1, 2, 3]);
+        for node in 1..=5 {
+            world.restart(node, 7, VOTES_VERSION);
+            world.settle();
+        }
+        world.demote(1, true);
+        world.demote(1, false);
+        assert_eq!(world.led(), (2, vec![1, 2, 3]));
+        let settings = ["remote.storage.enable", "unclean.leader.election.enable"];
+        apply(&mut world.0, settings.map(enabled));
+        let rule = commit_rules::record(partition.0, Some(&TopicRule::Quorum));
+        apply(
+            &mut world.0,
+            [rule, TieringChange::Began(Uuid::max()).into()],
+        );
+        world.change_life(2, BrokerLife::Fenced);
+        assert_eq!(world.now().leader, None, "it waits for votes");
+
+        world.run(&Command::Elect {
+            election,
+            partitions: None,
+        });
+        assert_eq!(world.now().leader.is_some(), skips_votes, "{election:?}");
+        let is_stale = world.0.tiering().is_stale(partition);
+        assert_eq!(is_stale, skips_votes, "{election:?}");
     }
 }
 
