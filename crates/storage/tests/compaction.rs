@@ -727,3 +727,27 @@ fn the_offsets_in_gaps_are_counted_in_each_stored_form() {
     compact(&log, i64::MAX / 2);
     check();
 }
+
+/// Compaction enlarges a batch with a tombstone. The high watermark still has the earlier size of the segment as its position.
+#[test]
+fn a_segment_that_ends_at_the_high_watermark_stays_readable_when_it_grows() {
+    let config = LogConfig {
+        segment_bytes: 200,
+        ..config()
+    };
+    let (log, _) = Log::open_with(&env(&SimDisk::new()), DIR, config).unwrap();
+    log.lead(3, true).unwrap();
+    for value in [None, Some(&[0; 120][..])] {
+        let mut batch = BatchBuilder::new();
+        batch.push(1, Some(b"key"), value, &[]).unwrap();
+        log.append_batches(batch.build().unwrap(), LEADER).unwrap();
+    }
+    log.flush().unwrap();
+    assert_eq!(log.advance_high_watermark(1).unwrap(), 1);
+    let read = |limit| log.read_range(0, 1 << 20, limit).unwrap().len();
+    let before = read(ReadLimit::End);
+    compact(&log, 1_000_000);
+    assert!(read(ReadLimit::End) > before);
+    assert_eq!(read(ReadLimit::Acknowledged), read(ReadLimit::End));
+    assert_eq!(read(ReadLimit::Stable), read(ReadLimit::End));
+}

@@ -311,7 +311,7 @@ impl Reader<'_> {
             return Ok(LogSlice::empty(from));
         };
         self.context.report_unreadable(segment);
-        let visible = visible_bytes(segment, limit);
+        let visible = visible_bytes(segment, past_sealed_end(segments, limit));
         if frame.end() > visible {
             return Ok(LogSlice::empty(from));
         }
@@ -503,6 +503,23 @@ impl Reader<'_> {
         }
         Ok(youngest)
     }
+}
+
+/// Moves a limit from the end of a sealed segment to the start of the next one. Compaction may have enlarged the sealed segment
+/// since the position was taken.
+fn past_sealed_end(segments: &SegmentList, limit: LogPosition) -> LogPosition {
+    if limit.segment == segments.last().base_offset() {
+        return limit;
+    }
+    let segment = segments[segments.containing(limit.offset)].base_offset();
+    if (0..segment).contains(&limit.segment) && segment <= limit.offset {
+        return LogPosition {
+            segment,
+            position: 0,
+            ..limit
+        };
+    }
+    limit
 }
 
 fn visible_bytes(segment: &Segment, limit: LogPosition) -> u64 {
