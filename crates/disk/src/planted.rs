@@ -182,11 +182,17 @@ pub enum Fault {
     DeletionWhileDiverged,
     /// A node stops accounting for the uncopied records of a partition when that moves to other nodes.
     MovedRecordsForgotten,
+    /// A key index is used without a check that the log still contains the batches from which it was built.
+    StaleKeyIndex,
+    /// A key lookup does not verify the checksums of the index.
+    UncheckedKeyIndex,
+    /// A merge of key index files keeps only the first entry of each key.
+    KeyMergeDropsEntries,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 88] = [
+    pub const ALL: [Self; 91] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -275,6 +281,9 @@ impl Fault {
         Self::ProposalForgotten,
         Self::DeletionWhileDiverged,
         Self::MovedRecordsForgotten,
+        Self::StaleKeyIndex,
+        Self::UncheckedKeyIndex,
+        Self::KeyMergeDropsEntries,
     ];
 }
 

@@ -79,6 +79,10 @@ error_codes! {
     });
     DescribeTransactionsResponse => |r| r.transaction_states.iter().map(|t| t.error_code);
     EndTxnResponse => |r| [r.error_code];
+    FetchResponse => |r| {
+        let partitions = r.responses.iter().flat_map(|t| &t.partitions);
+        std::iter::once(r.error_code).chain(partitions.map(|p| p.error_code))
+    };
     FindCoordinatorResponse => |r| {
         std::iter::once(r.error_code).chain(r.coordinators.iter().map(|c| c.error_code))
     };

@@ -61,6 +61,8 @@ pub mod codes;
 mod error;
 pub mod field;
 pub mod frame;
+#[doc(hidden)]
+pub mod key_search;
 pub mod newer;
 pub mod request;
 pub mod shape;

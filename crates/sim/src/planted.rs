@@ -26,6 +26,9 @@ const QUORUM: &str = "--nodes 3 --work 5 --queues --without queues --with quorum
 /// The same with five nodes.
 const LARGE_QUORUM: &str = "--nodes 5 --work 5 --queues --without queues --with quorum";
 
+/// The arguments of a short run with key indexes.
+const KEY_INDEX: &str = "--nodes 1 --work 2 --plain --with key-index";
+
 /// One search for each fault.
 #[rustfmt::skip]
 pub const SEARCHES: &[Search] = &[
@@ -119,6 +122,9 @@ pub const SEARCHES: &[Search] = &[
     (Fault::ProposalForgotten,       QUORUM, 1..=2000),
     (Fault::DeletionWhileDiverged,   LARGE_QUORUM, 1..=2000),
     (Fault::MovedRecordsForgotten,   "--nodes 3 --work 1 --plain --with copies", 1..=200),
+    (Fault::StaleKeyIndex,           KEY_INDEX, 1..=100),
+    (Fault::UncheckedKeyIndex,       KEY_INDEX, 1..=200),
+    (Fault::KeyMergeDropsEntries,    KEY_INDEX, 1..=100),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

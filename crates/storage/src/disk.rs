@@ -12,12 +12,14 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use dlog_disk::compat;
+#[doc(hidden)]
+pub use dlog_disk::is_shortage;
 pub use dlog_disk::{
     BoundedDisk, DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Kept, KeptOpen,
     Mapping, OpenMode, RealDisk, Reopenable, SimDisk, SimFault, Space, SplitMix, UnsyncedDisk,
     each_seed, max_mappings, max_open_files, read_exact_at, read_file,
 };
-pub(crate) use dlog_disk::{LOCK_FILE, is_shortage, parent_of, write_zeros};
+pub(crate) use dlog_disk::{LOCK_FILE, parent_of, write_zeros};
 
 use crate::error::{IoContext, StorageError};
 

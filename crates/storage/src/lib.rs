@@ -72,14 +72,14 @@ pub use index::AbortedTransaction;
 pub use journal::{
     DeferredCommit, Journal, JournalFigures, JournalOptions, LastUse, ReplayReport, WriteGuard,
 };
-#[doc(hidden)]
-pub use log::integrity;
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Committed, CommittedAppend, Conditional, Cut,
     Listener, LocalRetention, Log, LogCore, LogEvent, LogSlice, NewRecord, OffloadedPrefix,
     OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport, RetentionReport, Role,
     SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
 };
+#[doc(hidden)]
+pub use log::{integrity, layout};
 pub use producer_state::{EndMarker, OpenTransaction, ProducerSummary, VerificationGuard};
 pub use salvage::{Kept, SalvageFile, SalvagedPiece, SoundBatches};
 pub use threads::{SimThreads, Threads};

@@ -4,6 +4,7 @@
 //! * [`reconcile`] opens, leads, follows and closes partitions as the metadata directs.
 //! * [`replication`] copies partitions from their leaders, and reports the progress of followers.
 //! * [`reads`] reads partitions for consumers and followers, and keeps their fetch sessions.
+//! * [`keys`] maintains key indexes, and searches partitions for a key.
 //! * [`repair`] finds damaged replicas, and repairs them from other replicas.
 //! * [`compaction`] and [`maintenance`] are the background threads for compaction, retention and deleted topics.
 //!
@@ -14,6 +15,7 @@
 
 pub mod compaction;
 mod deletions;
+pub mod keys;
 pub mod maintenance;
 pub mod reads;
 pub mod reconcile;

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::compaction::Compaction;
 use crate::deletions::Deletions;
+use crate::keys::KeyIndexes;
 use crate::replication::Replication;
 
 /// Learns of changes to the partitions of this node. The coordinators implement it.
@@ -67,6 +68,9 @@ pub struct HostState {
     pub journal: Arc<Journal>,
     /// Folders of deleted topics that wait to be removed.
     pub deletions: Deletions,
+    /// The key indexes of the partitions.
+    #[doc(hidden)]
+    pub key_indexes: KeyIndexes,
     /// Notified when users have lost a password: their connections end.
     pub users_removed: Notify,
     /// Set before the first partition is opened.
@@ -162,6 +166,7 @@ impl HostState {
             flushed: Arc::new(flushed),
             journal,
             deletions: Deletions::default(),
+            key_indexes: KeyIndexes::default(),
             users_removed: Notify::new(),
             observer: OnceLock::new(),
             node,

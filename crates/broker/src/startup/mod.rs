@@ -43,7 +43,7 @@ use dlog_broker_hosting::compaction::Cleaners;
 use dlog_broker_hosting::maintenance::{self, Upkeep};
 use dlog_broker_hosting::reads::follower_sessions::FollowerSessions;
 use dlog_broker_hosting::reads::session::FetchSessions;
-use dlog_broker_hosting::{HostState, reconcile, repair, replication};
+use dlog_broker_hosting::{HostState, keys, reconcile, repair, replication};
 use dlog_broker_monitoring::{lag, view};
 use dlog_broker_node::config::{BrokerConfig, ListenerConfig, PEER_LISTENER};
 use dlog_broker_node::disk_faults::Cause;
@@ -459,6 +459,10 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     let scrubbing = repair::scrubber::run(state.host.clone());
     state.runtime.spawn(boxed(
         state.stopping.clone().run_until_cancelled_owned(scrubbing),
+    ));
+    let indexing = keys::indexing::run(state.host.clone());
+    state.runtime.spawn(boxed(
+        state.stopping.clone().run_until_cancelled_owned(indexing),
     ));
     state.runtime.spawn(boxed(lag::run(state.clone())));
     view::start(&state);

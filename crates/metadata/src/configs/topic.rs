@@ -58,7 +58,7 @@ pub fn find(name: &str) -> Option<&'static ConfigDef> {
 
 /// All topic settings, by name.
 pub static TOPIC_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let further = [TAKES_DEAD_LETTERS, DELETION_PROTECTION, COMMIT];
+    let further = [TAKES_DEAD_LETTERS, DELETION_PROTECTION, COMMIT, KEY_INDEX];
     let mut all = [TopicValues::DEFS, &further, UNSERVED].concat();
     all.sort_unstable_by_key(|def| def.name);
     all
@@ -95,6 +95,22 @@ const DELETION_PROTECTION: ConfigDef = setting(
 pub fn is_deletion_protected(own: &Configs) -> bool {
     let value = own.get(DELETION_PROTECTION.name);
     value.is_some_and(|value| is_true(value))
+}
+
+/// Like [`TAKES_DEAD_LETTERS`], this setting is not part of [`TopicValues`].
+const KEY_INDEX: ConfigDef = setting(
+    Section::Topics,
+    ("dlog.key.index", Boolean),
+    Some("false"),
+    Any,
+    None,
+    "Whether each replica keeps an index that makes key lookups fast.",
+);
+
+/// Whether a topic with these settings of its own has a key index.
+#[doc(hidden)]
+pub fn has_key_index(own: &Configs) -> bool {
+    own.get(KEY_INDEX.name).is_some_and(|value| is_true(value))
 }
 
 /// Like [`TAKES_DEAD_LETTERS`], this setting is not part of [`TopicValues`].

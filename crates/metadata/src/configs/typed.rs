@@ -204,6 +204,7 @@ mod tests {
             UpkeepValues::rows(),
             BudgetValues::rows(),
             IntegrityValues::rows(),
+            KeyIndexValues::rows(),
             DeletionValues::rows(),
             DevelopmentValues::rows(),
             DiskValues::rows(),

@@ -61,6 +61,7 @@ mod gaps;
 mod holes;
 pub mod integrity;
 mod journaled;
+pub mod layout;
 mod lifecycle;
 mod notifier;
 mod offload;

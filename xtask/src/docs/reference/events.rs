@@ -43,6 +43,7 @@ pub const DESCRIPTIONS: &[(&str, &str)] = &[
     ("isr_shrunk", "a running node has left one or more ISRs"),
     ("journal_limited", "fewer partitions use the journal because of the open-file limit"),
     ("journal_not_prepared", "a journal file cannot be prepared or freed"),
+    ("key_index_failed", "a key index cannot be built or removed"),
     ("leader_to_be_chosen", "partitions need an unclean election after data loss"),
     ("log_rebuilt", "an index or other derived state was rebuilt from the log"),
     ("log_tail_cut", "startup truncated an incomplete or damaged last batch"),

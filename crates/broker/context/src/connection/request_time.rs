@@ -64,6 +64,14 @@ impl RequestTime {
         self.is_measured.load(Ordering::Relaxed)
     }
 
+    /// Adds the time of work on another thread.
+    #[doc(hidden)]
+    pub fn add(&self, time: Duration) {
+        if self.is_measured() {
+            self.clock.lock().unpaid += time;
+        }
+    }
+
     /// Returns the time since the last call.
     pub fn take(&self) -> Duration {
         let mut clock = self.clock.lock();

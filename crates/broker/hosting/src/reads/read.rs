@@ -310,7 +310,7 @@ impl Target {
 }
 
 /// Logs and counts the failure of a read, and returns the error for the client.
-fn refusal(
+pub(crate) fn refusal(
     topic: &HostedTopic,
     partition: &Arc<Partition>,
     offset: i64,

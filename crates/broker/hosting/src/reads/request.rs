@@ -3,6 +3,8 @@
 //! A client without a fetch session lists all its partitions in each request. The generated decoder builds a structure with a map
 //! of tagged fields for each of them, which costs more than the rest of such a fetch.
 
+use bytes::Bytes;
+use dlog_protocol::key_search::KEY_SEARCH_TAG;
 use dlog_protocol::{FieldError, FieldReader, ProtocolError, RawRequest};
 use dlog_storage::ReadLimit;
 
@@ -42,6 +44,8 @@ pub struct Request {
     pub rack: String,
     /// The number of further responses that a follower accepts.
     pub credits: usize,
+    /// The content of the field that makes the fetch a search for a key.
+    pub key_search: Option<Bytes>,
 }
 
 impl Request {
@@ -76,6 +80,7 @@ impl Request {
             forgotten: Vec::new(),
             rack: String::new(),
             credits: 0,
+            key_search: None,
         };
         if version >= 7 {
             request.forgotten = read_forgotten(&mut fields, version)?;
@@ -89,6 +94,8 @@ impl Request {
             } else if i32::try_from(tag) == Ok(CREDITS_TAG) {
                 let credits = FieldReader::flexible(content).i32("credits").unwrap_or(0);
                 request.credits = usize::try_from(credits).unwrap_or(0).min(CREDITS);
+            } else if i32::try_from(tag) == Ok(KEY_SEARCH_TAG) {
+                request.key_search = Some(Bytes::copy_from_slice(content));
             }
             Ok(())
         })?;
@@ -163,7 +170,7 @@ fn read_forgotten(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
-    use bytes::{Bytes, BytesMut};
+    use bytes::BytesMut;
     use kafka_protocol::messages::fetch_request::{
         FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
     };
@@ -250,6 +257,7 @@ mod tests {
             wanted: wanted.collect(),
             forgotten: forgotten.collect(),
             rack: generated.rack_id.to_string(),
+            key_search: None,
             credits: 0,
         }
     }

@@ -308,6 +308,19 @@ fn encode_clients(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> f
 }
 
 fn encode_disk(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt::Result {
+    let (file_bytes, unindexed_bytes) = state.key_indexes.sizes();
+    encode::gauge(
+        encoder,
+        "key_index_bytes",
+        "Size of the key indexes",
+        file_bytes,
+    )?;
+    encode::gauge(
+        encoder,
+        "key_index_pending_bytes",
+        "Size of the records that wait to be indexed",
+        unindexed_bytes,
+    )?;
     let bounds = state.time_bounds();
     encode::gauge(
         encoder,

@@ -9,6 +9,7 @@
 mod deposed_leader;
 mod encode;
 mod follower;
+mod key_search;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -59,6 +60,9 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
     if request.replica_id >= 0 && ctx.is_from_node() {
         ctx.open();
         return follower::handle(ctx, raw, request).await;
+    }
+    if let Some(search) = request.key_search.take() {
+        return key_search::handle(ctx, raw, request, search).await;
     }
     let rights = ctx.rights();
     let (mut plan, targets) = match plan(ctx, &rights, &mut request) {

@@ -11,6 +11,7 @@ mod development;
 mod disk;
 mod groups;
 mod integrity;
+mod key_index;
 mod mirror;
 mod remote;
 mod security;
@@ -40,6 +41,7 @@ pub use development::DevelopmentValues;
 pub use disk::DiskValues;
 pub use groups::CoordinatorValues;
 pub use integrity::IntegrityValues;
+pub use key_index::KeyIndexValues;
 pub use mirror::MirrorValues;
 pub use remote::RemoteValues;
 pub use security::SecurityValues;
@@ -147,6 +149,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         TransactionValues::DEFS,
         UpkeepValues::DEFS,
         IntegrityValues::DEFS,
+        KeyIndexValues::DEFS,
         BudgetValues::DEFS,
         DiskValues::DEFS,
         RemoteValues::DEFS,
