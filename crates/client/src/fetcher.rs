@@ -6,7 +6,7 @@
 //! batch.
 
 mod aborted;
-mod once;
+pub(crate) mod once;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

@@ -20,6 +20,8 @@ mod error;
 mod fetcher;
 mod group_consumer;
 mod groups;
+#[doc(hidden)]
+pub mod key_lookup;
 mod lag;
 mod last;
 mod login;

@@ -40,27 +40,54 @@ impl Client {
         config: &ConsumerConfig,
         time_limit: Duration,
     ) -> Vec<FetchResult> {
-        let mut results: Vec<(usize, FetchResult)> = Vec::with_capacity(wanted.len());
-        let mut shares: HashMap<String, Vec<(usize, FetchAt)>> = HashMap::new();
-        for (place, at) in wanted.iter().enumerate() {
-            match self.leader_address(topic, at.partition).await {
-                Ok(leader) => shares.entry(leader).or_default().push((place, *at)),
+        let request_of =
+            |places: &[usize]| Ok(request(topic, places.iter().map(|at| &wanted[*at]), config));
+        let partitions = Vec::from_iter(wanted.iter().map(|at| at.partition));
+        let slots = self
+            .fetch_from_leaders(topic, &partitions, &request_of, time_limit)
+            .await;
+        let results = slots.into_iter().zip(wanted);
+        results
+            .map(|(slot, at)| Ok(fetched(config, topic, slot?, at.offset)?))
+            .collect()
+    }
+
+    /// Sends one fetch to each leader of these partitions, and returns their responses in the same order. `request_of` gets the
+    /// indexes in `partitions` that one leader has.
+    pub(crate) async fn fetch_from_leaders(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+        request_of: &(dyn Fn(&[usize]) -> Result<FetchRequest> + Sync),
+        time_limit: Duration,
+    ) -> Vec<Result<PartitionData, Arc<ClientError>>> {
+        let mut results = Vec::with_capacity(partitions.len());
+        let mut shares: HashMap<String, Vec<usize>> = HashMap::new();
+        for (place, partition) in partitions.iter().enumerate() {
+            match self.leader_address(topic, *partition).await {
+                Ok(leader) => shares.entry(leader).or_default().push(place),
                 Err(error) => results.push((place, Err(Arc::new(error)))),
             }
         }
-        let asking = shares.into_iter().map(|(leader, share)| async move {
-            let request = request(topic, share.iter().map(|(_, at)| at), config);
-            let slots = self.fetch_from(&leader, &request, time_limit).await;
-            let mut slots = slots.map_err(Arc::new);
-            let result = move |(place, at): (usize, FetchAt)| {
-                let slots = slots.as_mut().map_err(|error| error.clone());
-                let slot = slots.map(|slots| slots.remove(&at.partition));
-                (
-                    place,
-                    slot.and_then(|slot| Ok(read(topic, slot, at, config)?)),
-                )
+        let asking = shares.into_iter().map(|(leader, places)| async move {
+            let slots = async {
+                self.fetch_from(&leader, &request_of(&places)?, time_limit)
+                    .await
             };
-            share.into_iter().map(result).collect::<Vec<_>>()
+            let mut slots = slots.await.map_err(Arc::new);
+            let mut take = |partition: i32| {
+                let slot = slots
+                    .as_mut()
+                    .map_err(|error| error.clone())?
+                    .remove(&partition);
+                let what = || format!("fetch from {topic}-{partition}");
+                slot.ok_or_else(|| Arc::new(ClientError::Incomplete { what: what() }))
+            };
+            Vec::from_iter(
+                places
+                    .into_iter()
+                    .map(|place| (place, take(partitions[place]))),
+            )
         });
         results.extend(join_all(asking).await.into_iter().flatten());
         results.sort_by_key(|(place, _)| *place);
@@ -100,7 +127,7 @@ impl Client {
     }
 }
 
-fn request<'a>(
+pub(crate) fn request<'a>(
     topic: &str,
     wanted: impl Iterator<Item = &'a FetchAt>,
     config: &ConsumerConfig,
@@ -121,16 +148,4 @@ fn request<'a>(
         .with_isolation_level(i8::from(config.committed_only))
         .with_session_epoch(-1)
         .with_topics(vec![topic])
-}
-
-fn read(
-    topic: &str,
-    slot: Option<PartitionData>,
-    at: FetchAt,
-    config: &ConsumerConfig,
-) -> Result<Fetched> {
-    let slot = slot.ok_or_else(|| ClientError::Incomplete {
-        what: format!("fetch from {topic}-{}", at.partition),
-    })?;
-    fetched(config, topic, slot, at.offset)
 }
