@@ -51,6 +51,10 @@ enum Command {
     Produce(Box<dlog_cli_records::produce::ProduceArgs>),
     /// Print records.
     Consume(Box<dlog_cli_records::consume::ConsumeArgs>),
+    /// Print the latest record of a key, or its history.
+    ///
+    /// All partitions are searched for committed records. The topic setting dlog.key.index makes that fast.
+    Get(Box<dlog_cli_records::get::GetArgs>),
     /// Create, list, describe, alter and delete topics.
     Topic(commands::topic::TopicArgs),
     /// List the topics, as `dlog topic list` does.
@@ -151,6 +155,7 @@ fn run(command: Option<Command>) -> anyhow::Result<ExitCode> {
         Some(Command::Config(arguments)) => return commands::config::run(arguments),
         Some(Command::Doctor(arguments)) => return commands::doctor::run(&arguments),
         Some(Command::Produce(arguments)) => return dlog_cli_records::produce::run(*arguments),
+        Some(Command::Get(arguments)) => return dlog_cli_records::get::run(*arguments),
         Some(Command::Consume(arguments)) => return dlog_cli_records::consume::run(*arguments),
         Some(Command::Topic(arguments)) => return commands::topic::run(arguments),
         Some(Command::Ls(arguments)) => return commands::topic::ls(arguments),

@@ -6,6 +6,7 @@
 
 mod e2e;
 mod fetch;
+mod get;
 mod group;
 mod group_member;
 mod identity;
@@ -23,6 +24,7 @@ use clap::{Args, Subcommand};
 use dlog_cli_common::connection::{self, EXIT_CODES, RemoteArgs};
 
 use fetch::FetchArgs;
+use get::GetArgs;
 use group::GroupArgs;
 use load::LoadArgs;
 use produce::ProduceArgs;
@@ -55,6 +57,8 @@ enum BenchCommand {
     Produce(ProduceArgs),
     /// Fetch all records that a topic has now, without decoding them.
     Fetch(FetchArgs),
+    /// Measure the latency of key lookups, one at a time. Only dlog supports them.
+    Get(GetArgs),
     /// Measure end-to-end latency at a fixed rate. Exits when every acknowledged batch has been read.
     E2e(LoadArgs),
     /// Send in transactions that are committed at a fixed interval; each connection is a producer.
@@ -73,6 +77,7 @@ pub fn run(arguments: BenchArgs) -> Result<ExitCode> {
         let report = match command {
             BenchCommand::Produce(load) => produce::run(&remote, load).await?,
             BenchCommand::Fetch(fetch) => fetch::run(&remote, fetch).await?,
+            BenchCommand::Get(get) => get::run(&remote, get).await?,
             BenchCommand::E2e(load) => e2e::run(&remote, load).await?,
             BenchCommand::Transactions(load) => transactions::run(&remote, load).await?,
             BenchCommand::Producers(load) => producers::run(&remote, load).await?,

@@ -13,8 +13,8 @@ mod member;
 pub mod print;
 mod reading;
 mod worker;
+pub(crate) mod writer;
 
-use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use dlog_cli_common::connection::{self, EXIT_CODES, INTERRUPTED, RemoteArgs};
-use dlog_cli_common::registry::Api;
 use dlog_cli_common::{render, times};
 use dlog_client::{Client, ClientError, Fetched, Position, TopicPartition};
 use dlog_storage::record::Record;
 use regex::Regex;
 
-use decoding::{Decoder, Parts};
-use print::{Format, Printer, Template};
+use decoding::Parts;
+use writer::{FormatArgs, RecordWriter};
 
 /// Time between two attempts to reach a broker.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -135,27 +134,11 @@ pub struct ConsumeArgs {
     /// While following, the command waits indefinitely for an unreachable broker; otherwise it waits for --timeout.
     #[arg(short, long)]
     follow: bool,
-    /// Output format.
-    ///
-    /// On a terminal, the text format escapes control characters other than LF and tab. Pipes, files and the raw format
-    /// receive the bytes unchanged. `dlog produce --input` can read the json and hex formats.
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    format: Format,
-    /// Output template for each record: %k key, %v value, %K and %S their sizes in bytes (-1: null), %t topic, %p
-    /// partition, %o offset, %T timestamp (Unix ms), %h headers, %d delivery count in a share group, %% percent; \n,
-    /// \r, \t, \0 and \\.
-    #[arg(long, default_value = "%v\\n", value_parser = |text: &str| text.parse::<Template>())]
-    template: Template,
-    /// Printed for a null key or value.
-    #[arg(long, default_value = "", value_name = "TEXT")]
-    null_marker: String,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Show only records of committed transactions.
     #[arg(long)]
     committed: bool,
-    /// Decode keys and values to JSON with their registered schemas. Also decodes __consumer_offsets and
-    /// __transaction_state. --json adds the results as key_decoded and value_decoded.
-    #[arg(long)]
-    decode: bool,
 }
 
 impl ConsumeArgs {
@@ -217,9 +200,7 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
                 "{name:?} is not a topic; with --regex, 'orders-.*' matches all that begin with orders-"
             );
         }
-        if arguments.decode && arguments.format == Format::Hex {
-            bail!("--format hex prints bytes, so it cannot be used with --decode");
-        }
+        arguments.format.check()?;
         if let (Some(command), Some(group)) = (&arguments.exec, &arguments.share_group) {
             exec::run(&arguments, group, command).await?;
             return Ok(ExitCode::SUCCESS);
@@ -235,7 +216,7 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
             },
         };
         if is_done {
-            output.decoder.as_ref().map_or(Ok(()), Decoder::finish)?;
+            output.writer.finish()?;
             return Ok(ExitCode::SUCCESS);
         }
         connection::note(&format!(
@@ -261,10 +242,7 @@ fn is_worth_waiting(error: &ClientError) -> bool {
 struct Output<'a> {
     arguments: &'a ConsumeArgs,
     printed: u64,
-    is_terminal: bool,
-    out: BufWriter<io::Stdout>,
-    /// Set with `--decode`.
-    decoder: Option<Decoder>,
+    writer: RecordWriter<'a>,
 }
 
 impl<'a> Output<'a> {
@@ -272,16 +250,13 @@ impl<'a> Output<'a> {
         Self {
             arguments,
             printed: 0,
-            is_terminal: io::stdout().is_terminal(),
-            out: BufWriter::with_capacity(1 << 18, io::stdout()),
-            decoder: None,
+            writer: RecordWriter::new(&arguments.format, arguments.remote.json),
         }
     }
 
     /// Lets `--decode` read its schemas through this client.
     fn connect(&mut self, client: &Client) {
-        let decoder = || Decoder::new(Api::of(client.clone()));
-        self.decoder = self.arguments.decode.then(decoder);
+        self.writer.connect(client);
     }
 
     /// Whether --count records are printed.
@@ -293,7 +268,7 @@ impl<'a> Output<'a> {
 
     /// Flushes the output. Call it after all records of one fetch are printed.
     fn flush(&mut self) -> Result<()> {
-        Ok(self.out.flush()?)
+        self.writer.flush()
     }
 
     /// Prints the records before `end`. Returns the offset after the last record that was examined.
@@ -321,26 +296,11 @@ impl<'a> Output<'a> {
         record: &Record,
         delivery_count: Option<i16>,
     ) -> Result<()> {
-        let arguments = self.arguments;
-        let printer = Printer {
-            topic,
-            is_terminal: self.is_terminal,
-            format: if arguments.remote.json {
-                Format::Json
-            } else {
-                arguments.format
-            },
-            template: &arguments.template,
-            null_marker: &arguments.null_marker,
-            delivery_count,
-        };
-        let decoded = match &mut self.decoder {
-            Some(decoder) => decoder.decode(topic, partition, record).await?,
-            None => Parts::default(),
-        };
-        let key = arguments.key.as_ref();
+        let decoded = self.writer.decode(topic, partition, record).await?;
+        let key = self.arguments.key.as_ref();
         if key.is_none_or(|key| has_key(record, &decoded, key)) {
-            printer.print_decoded(partition, record, &decoded, &mut self.out)?;
+            self.writer
+                .write((topic, partition), record, &decoded, delivery_count)?;
             self.printed += 1;
         }
         Ok(())

@@ -6,4 +6,5 @@
 
 pub mod bench;
 pub mod consume;
+pub mod get;
 pub mod produce;

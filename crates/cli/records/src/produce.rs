@@ -7,8 +7,8 @@
 
 mod conditional;
 mod delivery_timeout;
-mod encoding;
-mod input;
+pub(crate) mod encoding;
+pub(crate) mod input;
 mod source;
 mod splitter;
 mod tombstones;

@@ -1,5 +1,6 @@
 //! `dlog topic`: create, list, describe, alter and delete topics of any Kafka cluster.
 
+mod key_index;
 pub(super) mod min_insync;
 mod redrive;
 mod restore;
@@ -494,6 +495,7 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
     let at = |position| client.known_offsets(name, &led, position, false);
     let ((first, _), (next, _)) = (at(Position::Beginning).await, at(Position::End).await);
     let sizes = tiered::sizes(client, name, &settings).await;
+    let indexed = key_index::percent(client, name, &led, &settings).await;
     let shown: Vec<_> = settings
         .iter()
         .filter(|setting| all || setting.is_set)
@@ -503,21 +505,28 @@ async fn describe(remote: &RemoteArgs, client: &Client, name: &str, all: bool) -
             .iter()
             .map(|setting| (setting.name.clone(), json!(setting.value)))
             .collect();
-        return connection::print_json(&json!({
+        let mut object = json!({
             "topic": topic.name,
             "id": topic.id,
             "partitions": tiered::with_sizes(partitions_json(&topic, &first, &next), &sizes),
             "configs": configs,
-        }));
+        });
+        if let Some(percent) = indexed {
+            object["indexed_percent"] = percent.into();
+        }
+        return connection::print_json(&object);
     }
     let brokers = client.cluster().await?.brokers;
     let mut out = io::stdout().lock();
     write_line!(
         out,
-        "topic {}  id {}  partitions {}",
+        "topic {}  id {}  partitions {}{}",
         topic.name,
         topic.id,
-        topic.partitions.len()
+        topic.partitions.len(),
+        indexed
+            .map(|it| format!("  key index {it}% built"))
+            .unwrap_or_default()
     )?;
     for partition in &topic.partitions {
         let leader = match partition.leader {

@@ -33,7 +33,7 @@ pub(super) struct Report {
     /// With a rate: records that were due but not sent, because the broker was too slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed_records: Option<u64>,
-    /// For a produce: requests in the measured time.
+    /// For a produce: requests, and for a get: lookups in the measured time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
     /// For a produce: batches that were sent again after an error.
@@ -131,7 +131,12 @@ impl Report {
                 "longest pause: {pause_ms:.1} ms, {resent} batches sent again"
             )?;
         }
-        for (what, latency) in [("batches", &self.latency_us), ("commits", &self.commit_us)] {
+        let measured = if self.bench == "get" {
+            "lookups"
+        } else {
+            "batches"
+        };
+        for (what, latency) in [(measured, &self.latency_us), ("commits", &self.commit_us)] {
             if let Some(latency) = latency {
                 writeln!(out, "{what}: {latency}")?;
             }

@@ -77,7 +77,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         }
     }
     let starts_at_end_by_default = arguments.from.is_none() && arguments.from() == Position::End;
-    if starts_at_end_by_default && output.is_terminal {
+    if starts_at_end_by_default && output.writer.is_terminal {
         connection::note(
             "waiting for new records; to read the existing ones, add --from beginning",
         );

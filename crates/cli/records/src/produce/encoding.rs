@@ -60,7 +60,7 @@ pub(super) struct Encoders {
 }
 
 /// Encodes the keys or the values.
-pub(super) struct Encoder {
+pub(crate) struct Encoder {
     /// `key` or `value`.
     part: &'static str,
     /// The subject and the version, as the user has written them.
@@ -72,7 +72,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    async fn load(
+    pub(crate) async fn load(
         api: &Api,
         (topic, part): (&str, &'static str),
         chosen: String,
@@ -112,7 +112,7 @@ impl Encoder {
     }
 
     /// Returns the bytes of a JSON text. An error has a line only if the text has several.
-    pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>> {
+    pub(crate) fn encode(&self, json: &[u8]) -> Result<Vec<u8>> {
         let json = dlog_cli_common::text::decode(json.to_vec()).map_err(|cause| anyhow!(cause));
         let encoded = json.and_then(|json| {
             let encoded = self.found.encode(&json, self.message.as_deref());

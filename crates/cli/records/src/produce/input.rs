@@ -428,7 +428,7 @@ fn hex(line: &[u8]) -> Result<Parsed> {
     })
 }
 
-fn from_hex(digits: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn from_hex(digits: &[u8]) -> Result<Vec<u8>> {
     let digit = |byte: u8| (byte as char).to_digit(16).map(|digit| digit as u8);
     let (pairs, rest) = digits.as_chunks::<2>();
     if !rest.is_empty() {
