@@ -2815,3 +2815,378 @@ pub mod queue_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Requests the records of a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The key. It is required, but may be empty.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Returns all records of the key, oldest first, instead of the latest one.
+    #[prost(bool, tag = "3")]
+    pub history: bool,
+    /// Ignores records with a later timestamp, in Unix milliseconds.
+    #[prost(int64, optional, tag = "4")]
+    pub at_ms: ::core::option::Option<i64>,
+    /// Maximum number of records in a page of the history. The default and the limit is 1000.
+    #[prost(int32, tag = "5")]
+    pub max_records: i32,
+    /// The partitions to search; all by default.
+    #[prost(int32, repeated, tag = "6")]
+    pub partitions: ::prost::alloc::vec::Vec<i32>,
+    /// The `cursor` of the previous response. The other fields, except `max_records`, must stay the same.
+    #[prost(string, tag = "7")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// The result of a lookup, or a page of it. A key has no record if `records` is empty and `complete` is set.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetResponse {
+    /// The records. A page can be empty although it has a `cursor`.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<FoundRecord>,
+    /// Set if the lookup is finished and has searched all partitions.
+    #[prost(bool, tag = "2")]
+    pub complete: bool,
+    /// Set if the last record of the lookup is in this response and is a tombstone.
+    #[prost(bool, tag = "3")]
+    pub deleted: bool,
+    /// Continues the lookup. Empty if it is finished.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// The offsets that were not searched.
+    #[prost(message, repeated, tag = "5")]
+    pub unsearched: ::prost::alloc::vec::Vec<UnsearchedOffsets>,
+    /// Set if retention or DeleteRecords may have removed older records of the key.
+    #[prost(bool, tag = "6")]
+    pub may_be_trimmed: bool,
+    /// Set if compaction may have removed older records of the key.
+    #[prost(bool, tag = "7")]
+    pub may_be_compacted: bool,
+    /// The part of the records that the key index covers, from 0 to 100. Not set if the topic has no key index.
+    #[prost(int32, optional, tag = "8")]
+    pub indexed_percent: ::core::option::Option<i32>,
+}
+/// A record of the key.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FoundRecord {
+    /// Partition, from 0.
+    #[prost(int32, tag = "1")]
+    pub partition: i32,
+    /// The record.
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<Record>,
+}
+/// Offsets of one partition that a lookup has not searched.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnsearchedOffsets {
+    /// Partition, from 0.
+    #[prost(int32, tag = "1")]
+    pub partition: i32,
+    /// The first offset. Not set for the whole partition.
+    #[prost(int64, optional, tag = "2")]
+    pub from_offset: ::core::option::Option<i64>,
+    /// The offset after the last one. Not set for the whole partition.
+    #[prost(int64, optional, tag = "3")]
+    pub to_offset: ::core::option::Option<i64>,
+    /// The reason why the search has failed. Empty if the next page continues with these offsets.
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod lookup_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Looks up records by their key.
+    #[derive(Debug, Clone)]
+    pub struct LookupServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> LookupServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LookupServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LookupServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the latest committed record of a key, or a page of its history.
+        ///
+        /// This works on any topic. The topic setting `dlog.key.index` makes it fast. Within a partition, the offset decides
+        /// which record is the later one. Between partitions, the timestamp does.
+        ///
+        /// A call stops searching after 5 seconds. While its response has a `cursor`, repeat the call with that cursor.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/distributedlog.v1.LookupService/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("distributedlog.v1.LookupService", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod lookup_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LookupServiceServer.
+    #[async_trait]
+    pub trait LookupService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the latest committed record of a key, or a page of its history.
+        ///
+        /// This works on any topic. The topic setting `dlog.key.index` makes it fast. Within a partition, the offset decides
+        /// which record is the later one. Between partitions, the timestamp does.
+        ///
+        /// A call stops searching after 5 seconds. While its response has a `cursor`, repeat the call with that cursor.
+        async fn get(
+            &self,
+            request: tonic::Request<super::GetRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
+    }
+    /// Looks up records by their key.
+    #[derive(Debug)]
+    pub struct LookupServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LookupServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LookupServiceServer<T>
+    where
+        T: LookupService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/distributedlog.v1.LookupService/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: LookupService>(pub Arc<T>);
+                    impl<T: LookupService> tonic::server::UnaryService<super::GetRequest>
+                    for GetSvc<T> {
+                        type Response = super::GetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LookupService>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LookupServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "distributedlog.v1.LookupService";
+    impl<T> tonic::server::NamedService for LookupServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use prost::Message;
 
-const SERVICES: [&str; 4] = ["producer", "consumer", "admin", "queue"];
+const SERVICES: [&str; 5] = ["producer", "consumer", "admin", "queue", "lookup"];
 
 fn generate(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let files = SERVICES.map(|name| proto.join(format!("distributedlog/v1/{name}.proto")));

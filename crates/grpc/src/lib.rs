@@ -2,7 +2,7 @@
 //! examples.
 //!
 //! * `server`: the port itself, with health and reflection.
-//! * `producer`, `consumer`, `queue`, `admin`: one module for each service.
+//! * `producer`, `consumer`, `lookup`, `queue`, `admin`: one module for each service.
 //! * `streams`: the limits and the first message of streams that deliver records.
 //! * `login`: the check before each call.
 //! * `backend`: Kafka clients through which the services reach the cluster.
@@ -20,6 +20,7 @@ mod consumer;
 #[cfg(test)]
 mod generate;
 mod login;
+mod lookup;
 mod producer;
 mod queue;
 mod server;

@@ -20,11 +20,13 @@ use crate::backend::Backend;
 use crate::connections::{self, PREFACE_TIMEOUT};
 use crate::consumer::Consumers;
 use crate::login::WithLogin;
+use crate::lookup::Lookups;
 use crate::producer::Producers;
 use crate::queue::Queues;
 use crate::v1;
 use crate::v1::admin_service_server::AdminServiceServer;
 use crate::v1::consumer_service_server::ConsumerServiceServer;
+use crate::v1::lookup_service_server::LookupServiceServer;
 use crate::v1::producer_service_server::ProducerServiceServer;
 use crate::v1::queue_service_server::QueueServiceServer;
 
@@ -142,6 +144,12 @@ impl GrpcPort {
             ))
             .add_service(WithLogin::new(
                 backend,
+                LookupServiceServer::new(Lookups::new(backend.clone(), stop.clone()))
+                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                    .accept_compressed(CompressionEncoding::Gzip),
+            ))
+            .add_service(WithLogin::new(
+                backend,
                 QueueServiceServer::new(Queues::new(backend.clone(), stop.clone()))
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .accept_compressed(CompressionEncoding::Gzip),
@@ -208,6 +216,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         "",
         ProducerServiceServer::<Producers>::NAME,
         ConsumerServiceServer::<Consumers>::NAME,
+        LookupServiceServer::<Lookups>::NAME,
         QueueServiceServer::<Queues>::NAME,
         AdminServiceServer::<Admin>::NAME,
     ];

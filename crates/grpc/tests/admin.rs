@@ -143,6 +143,7 @@ async fn reflection_lists_the_services_and_health_works() {
     for name in [
         service,
         "distributedlog.v1.ConsumerService",
+        "distributedlog.v1.LookupService",
         "distributedlog.v1.QueueService",
         "distributedlog.v1.AdminService",
     ] {

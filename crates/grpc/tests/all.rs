@@ -4,6 +4,7 @@
 mod admin;
 mod common;
 mod consume;
+mod lookup;
 mod produce;
 mod queue;
 mod quotas;

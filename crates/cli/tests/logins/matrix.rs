@@ -1,11 +1,12 @@
 //! Each gRPC method and each HTTP path: without a login, with a wrong password, without rights, with rights to another name, with
 //! each right missing in turn, and with exactly the rights in `docs/GRPC.md`.
 
+use dlog_grpc::v1::lookup_service_client::LookupServiceClient;
 use dlog_grpc::v1::queue_service_client::QueueServiceClient;
 use dlog_grpc::v1::{
-    AlterTopicConfigsRequest, CommitRequest, DeleteTopicRequest, FetchRequest, GetTopicRequest,
-    PartitionOffset, ProduceAtRequest, ProduceStreamRecords, ReceiveRequest, ReceiveStart,
-    receive_request, receive_response,
+    AlterTopicConfigsRequest, CommitRequest, DeleteTopicRequest, FetchRequest, GetRequest,
+    GetTopicRequest, PartitionOffset, ProduceAtRequest, ProduceStreamRecords, ReceiveRequest,
+    ReceiveStart, receive_request, receive_response,
 };
 use prost::Message as _;
 use tokio_stream::StreamExt as _;
@@ -16,7 +17,7 @@ use ResourceType::{Cluster, Group, Topic};
 
 type Right = (Operation, ResourceType);
 
-const METHODS: [(&str, &[Right]); 13] = [
+const METHODS: [(&str, &[Right]); 14] = [
     ("CreateTopic", &[(Create, Topic)]),
     ("DeleteTopic", &[(Delete, Topic)]),
     ("ListTopics", &[(Describe, Topic)]),
@@ -24,6 +25,7 @@ const METHODS: [(&str, &[Right]); 13] = [
     ("AlterTopicConfigs", &[(AlterConfigs, Topic)]),
     ("GetCluster", &[]),
     ("Fetch", &[(Read, Topic)]),
+    ("Get", &[(Read, Topic)]),
     ("Subscribe", &[(Read, Topic), (Read, Group)]),
     ("Commit", &[(Read, Topic), (Read, Group)]),
     ("Receive", &[(Read, Topic), (Read, Group)]),
@@ -38,6 +40,7 @@ pub async fn outcome(channel: &Channel, method: &str, login: Option<&str>, name:
     let call = async {
         match method {
             "Fetch" | "Subscribe" | "Commit" => consume(channel, method, login, name).await,
+            "Get" => look_up(channel, login, name).await,
             "Receive" => receive(channel, login, name).await,
             "Produce" | "ProduceAt" | "ProduceStream" => write(channel, method, login, name).await,
             _ => administer(channel, method, login, name).await,
@@ -144,6 +147,18 @@ async fn consume(
             while !matches!(next(stream.get_mut()).await?, Answer::Records(_)) {}
         }
     }
+    Ok(())
+}
+
+async fn look_up(channel: Channel, login: Option<&str>, topic: String) -> Result<(), Status> {
+    let request = GetRequest {
+        topic,
+        key: Some("key".into()),
+        ..Default::default()
+    };
+    let mut service = LookupServiceClient::new(channel);
+    let response = service.get(with_header(login, request)).await?;
+    assert!(response.get_ref().complete);
     Ok(())
 }
 

@@ -1,0 +1,91 @@
+//! `LookupService`: the records of one key.
+
+use dlog_client::Quota;
+use dlog_client::key_lookup::{Found, IndexState, KeyLookup, KeyQuery, PageLimits, Unsearched};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use crate::backend::{Backend, Caller};
+use crate::consumer::record_message;
+use crate::login::admitted;
+use crate::status::{About, invalid, status, stopping};
+use crate::v1::lookup_service_server::LookupService;
+use crate::v1::{FoundRecord, GetRequest, GetResponse, UnsearchedOffsets};
+
+/// The service.
+pub struct Lookups {
+    backend: Backend,
+    stop: CancellationToken,
+}
+
+impl Lookups {
+    pub fn new(backend: Backend, stop: CancellationToken) -> Self {
+        Self { backend, stop }
+    }
+
+    async fn page(&self, caller: &Caller, request: GetRequest) -> Result<GetResponse, Status> {
+        let query = KeyQuery {
+            key: request.key.ok_or_else(|| invalid("key is missing"))?,
+            is_history: request.history,
+            at_ms: request.at_ms,
+        };
+        let records = usize::try_from(request.max_records)
+            .map_err(|_| invalid("max_records must not be negative"))?;
+        let limits = PageLimits::for_api(Some(records).filter(|it| *it > 0));
+        let failed = |error| status(&error, About::topic(&request.topic));
+
+        self.backend.check_quota(caller, Quota::Fetch)?;
+        let client = self.backend.lease(caller).await?;
+        let topic = client
+            .refresh(&request.topic, false)
+            .await
+            .map_err(failed)?;
+        let mut lookup = KeyLookup::new(&topic, &request.partitions, query).map_err(failed)?;
+        if !request.cursor.is_empty() {
+            lookup.resume(&request.cursor).map_err(failed)?;
+        }
+        let page = lookup.next_page(&client, limits).await.map_err(failed)?;
+        // After a failure, a response may still be in flight.
+        if !lookup.has_met_failure() {
+            client.done();
+        }
+        Ok(response(&lookup, page))
+    }
+}
+
+#[tonic::async_trait]
+impl LookupService for Lookups {
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let (caller, request) = admitted(request)?;
+        let searching = self.page(&caller, request);
+        // A long scan must not delay the shutdown of this node.
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(stopping()),
+            page = self.backend.serve(&caller, searching) => page.map(Response::new),
+        }
+    }
+}
+
+fn response(lookup: &KeyLookup, page: Vec<Found>) -> GetResponse {
+    let found = |it: Found| FoundRecord {
+        partition: it.partition,
+        record: Some(record_message(it.record)),
+    };
+    let unsearched = |it: Unsearched| UnsearchedOffsets {
+        partition: it.partition,
+        from_offset: it.offsets.as_ref().map(|offsets| offsets.start),
+        to_offset: it.offsets.map(|offsets| offsets.end),
+        error: it.failure.unwrap_or_default(),
+    };
+    GetResponse {
+        complete: lookup.is_complete(),
+        deleted: lookup.is_deleted(&page),
+        records: page.into_iter().map(found).collect(),
+        cursor: lookup.cursor().unwrap_or_default(),
+        unsearched: lookup.unsearched().into_iter().map(unsearched).collect(),
+        may_be_trimmed: lookup.removals().by_deletion,
+        may_be_compacted: lookup.removals().by_compaction,
+        indexed_percent: lookup.index().and_then(IndexState::percent).map(i32::from),
+    }
+}
