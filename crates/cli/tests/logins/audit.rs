@@ -11,12 +11,13 @@ use super::console::{Node, password, three_nodes, until};
 use super::*;
 
 /// Routes that change nothing, in spite of their method.
-const READING: [&str; 9] = [
+const READING: [&str; 10] = [
     "POST /mirror/cutover/plan",
     "POST /topics/{topic}/records/{partition}/{offset}/decoded",
     "POST /topics/{topic}/trim/plan",
     "POST /topics/{topic}/redrive/plan",
     "POST /topics/{topic}/records/query",
+    "POST /topics/{topic}/records/lookup",
     "POST /group/offsets/plan",
     "POST /acls/check",
     // `GET /signed-on` writes the line of a sign-on.

@@ -46,7 +46,7 @@ use super::{
         trim::execute,
         topic_changes::create, topic_changes::alter, topic_changes::delete,
         records::query::query, records::download::download, records::download::decoded, records::produce::produce,
-        records::redrive::plan, records::redrive::execute,
+        records::lookup::lookup, records::redrive::plan, records::redrive::execute,
         groups::list,         group::read,
         group::delete,
         history::lag,

@@ -153,6 +153,10 @@ fn of_topics() -> Router<Arc<ConsoleState>> {
         .route("/topics/{topic}/records", post(records::produce::produce))
         .route("/topics/{topic}/records/query", post(records::query::query))
         .route(
+            "/topics/{topic}/records/lookup",
+            post(records::lookup::lookup),
+        )
+        .route(
             "/topics/{topic}/records/{partition}/{offset}",
             get(records::download::download),
         )

@@ -201,6 +201,7 @@ const MATRIX: [string, unknown, ...string[][]][] = [
   ["get /topics/t/clients", undefined, ["describe", ...TOPIC], ["describe", ...CLUSTER]],
   ["post /topics/t/records", { records: [{ value: "v", partition: 0 }] }, ["write", ...TOPIC]],
   ["post /topics/t/records/query", {}, ["read", ...TOPIC]],
+  ["post /topics/t/records/lookup", { key: "k" }, ["read", ...TOPIC]],
   ["get /topics/t/records/0/0", undefined, ["read", ...TOPIC]],
   ["post /topics/t/records/0/0/decoded?part=record", {}, ["read", ...TOPIC]],
   ["post /topics/t/redrive/plan", { dead_letters: [] }, ["read", ...TOPIC], ["read", "--topic", "t.redrive-history"]],

@@ -144,6 +144,24 @@ test("the keys of librdkafka are found first, and those of other partitioners la
   await shows(page, "60 records. All 66 offsets are read.");
 });
 
+test("a slow search for a key offers an index, and then uses it", async () => {
+  await cluster.produce("parcels", [{ key: "p-1", value: "sent" }]);
+  const page = await open(url("#/topics/parcels/records"));
+  // The scan seems endless until the index exists.
+  await page.route(/records\/query$/, async (route) => {
+    const request = { ...route.request().postDataJSON(), cursor: undefined };
+    const json = await api<RecordAnswer>(cluster.node(1), "topics/parcels/records/query", request);
+    const isScan = json.key_index?.is_enabled === false;
+    await route.fulfill({ json: isScan ? { ...json, records: [], cursor: "more" } : json });
+  });
+  await go(page, "#/topics/parcels/records?key=p-1");
+  await button(page, "Add a key index…").click();
+  await check(page, "key-index");
+  await button(page, "Add the index").click();
+  await shows(page, "The key index of parcels is being built.");
+  await shows(rows(page, "Records"), "sent");
+});
+
 test("a search finds the escapes of Python's JSON, and can ignore case", async () => {
   const page = await open(url("#/topics/customers/records?value.has=Müller"));
   await shows(rows(page, "Records").nth(5), String.raw`M\u00fcller`);

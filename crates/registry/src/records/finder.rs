@@ -14,6 +14,7 @@ use super::{Found, locate};
 use crate::api::{Registry, with_access};
 use crate::error::{Code, Error, Result};
 use crate::node::Caller;
+use crate::state::Deleted;
 use crate::store::{self, View};
 
 /// The longest wait for the registry to catch up.
@@ -58,6 +59,22 @@ impl Finder {
     /// Returns the reason why the registry could not catch up since the last fetch.
     pub fn outage(&self) -> Option<&Error> {
         self.current.as_ref()?.as_ref().err()
+    }
+
+    /// Whether the subject `TOPIC-key` exists. With `must_be_current`, it waits for the registry, and assumes so if that fails.
+    #[doc(hidden)]
+    pub async fn has_key_subject(&mut self, must_be_current: bool) -> bool {
+        let (reader, subject) = (&self.registry.reader, format!("{}-key", self.topic).into());
+        let view = if must_be_current && store::topic(&*self.registry.node).is_some() {
+            reader
+                .catch_up_until(Instant::now() + CATCH_UP_TIMEOUT)
+                .await
+        } else {
+            Ok(reader.last_valid())
+        };
+        view.map_or(true, |view| {
+            view.state.has_subject(&subject, Deleted::Shown)
+        })
     }
 
     /// Returns the schema that a record names.

@@ -87,6 +87,15 @@ impl Decoder {
         })
     }
 
+    /// Whether the keys of the topic have a schema. This does not block. With `must_be_current`, it waits for the registry.
+    pub(super) async fn has_key_schema(&mut self, must_be_current: bool) -> bool {
+        match &mut self.finder {
+            _ if self.pasted[Part::Key as usize].is_some() || self.internal.is_some() => true,
+            Some(finder) => finder.has_key_subject(must_be_current).await,
+            None => false,
+        }
+    }
+
     /// Prepares for the records of a new fetch.
     pub(super) fn reset(&mut self) {
         self.finder.iter_mut().for_each(Finder::reset);

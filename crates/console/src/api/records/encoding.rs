@@ -1,11 +1,13 @@
-//! Encodes the JSON of new records with versions of the registry.
+//! Converts the keys and values of requests into bytes: text, hex, or JSON that a version of the registry encodes.
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use dlog_registry::{Code, Found};
 use dlog_schemas::Part;
 use serde::Deserialize;
 
+use super::text::from_hex;
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
 use crate::api::wire::{check_count, check_name};
@@ -56,8 +58,25 @@ impl Encoder {
         Ok(())
     }
 
+    /// The bytes of a key or a value. The version of `chosen` must be [loaded](Self::load).
+    pub(super) fn bytes(
+        &self,
+        part: Part,
+        (text, hex): (Option<String>, Option<String>),
+        chosen: Option<ChosenSchema>,
+    ) -> Result<Option<Bytes>> {
+        match (chosen, text) {
+            (Some(_), _) if hex.is_some() => Err(ApiError::invalid(format!(
+                "{0}_schema needs JSON in {0}, not {0}_hex",
+                part.name()
+            ))),
+            (Some(chosen), Some(json)) => Ok(Some(self.encode(part, &json, &chosen)?.into())),
+            (_, text) => bytes_of(part.name(), text, hex),
+        }
+    }
+
     /// Returns the bytes of a key or a value, with the prefix.
-    pub(super) fn encode(&self, part: Part, json: &str, chosen: &ChosenSchema) -> Result<Vec<u8>> {
+    fn encode(&self, part: Part, json: &str, chosen: &ChosenSchema) -> Result<Vec<u8>> {
         let found = self.0.get(&(chosen.subject.clone(), chosen.version, part));
         let found = found.ok_or_else(|| ApiError::unavailable("the schema was not read"))?;
         let message = chosen.message.as_deref().map(str::trim);
@@ -70,4 +89,27 @@ impl Encoder {
             ))
         })
     }
+}
+
+/// Hex may have spaces and line breaks.
+pub(super) fn bytes_of(
+    name: &str,
+    text: Option<String>,
+    hex: Option<String>,
+) -> Result<Option<Bytes>> {
+    let hex = match (text, hex) {
+        (text, None) => return Ok(text.map(Bytes::from)),
+        (None, Some(hex)) => hex,
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid(format!(
+                "a record may contain {name} or {name}_hex, not both"
+            )));
+        }
+    };
+    let bytes = from_hex(&hex).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "{name}_hex must consist of pairs of the digits 0 to 9 and a to f"
+        ))
+    })?;
+    Ok(Some(bytes.into()))
 }

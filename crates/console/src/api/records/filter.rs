@@ -142,9 +142,15 @@ impl Matcher {
 
     /// The key that all matching records have.
     pub(super) fn key(&self) -> Option<&[u8]> {
+        self.exact_key(false)
+    }
+
+    /// The bytes of the key that all matching records have. If keys are decoded, a text can also match other bytes.
+    pub(super) fn exact_key(&self, are_keys_decoded: bool) -> Option<&[u8]> {
         let is_key =
             |it: &Filter| it.field == Field::Key && it.test == Test::Is && !it.ignores_case;
-        let found = self.conditions.iter().find(|it| is_key(&it.filter));
+        let mut keys = self.conditions.iter().filter(|it| is_key(&it.filter));
+        let found = keys.find(|it| !(are_keys_decoded && it.decodes()));
         found.map(|it| &it.bytes[..])
     }
 

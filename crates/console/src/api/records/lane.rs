@@ -150,6 +150,20 @@ impl Piece {
     }
 }
 
+/// The response to a search for a key in a partition.
+#[derive(Clone, Debug)]
+pub(super) struct KeyMatches {
+    /// Has a batch for each record of the key, in the order of the query.
+    pub(super) piece: Piece,
+    /// The offsets that the leader has not searched.
+    pub(super) rest: std::ops::Range<i64>,
+    pub(super) log_start: i64,
+    /// The timestamp at which the leader has stopped scanning.
+    pub(super) reached_ms: Option<i64>,
+    /// The bytes that the leader has read.
+    pub(super) read_bytes: usize,
+}
+
 /// The state that the lanes of one round share while they take their pieces.
 pub(super) struct Round<'a> {
     pub(super) matcher: &'a Matcher,
@@ -278,6 +292,33 @@ impl Lane {
             self.range.window = self.range.window.saturating_mul(MAX_GROWTH);
         } else {
             self.range.from = self.range.to;
+        }
+    }
+
+    /// Takes the response to a search of its whole range.
+    pub(super) fn take_matches(&mut self, found: &KeyMatches, round: &mut Round<'_>) {
+        self.follow_end(&found.piece, round.gaps);
+        for batch in &found.piece.batches {
+            if !self.has_room(round) || !self.scan(batch, &found.piece, round) {
+                return;
+            }
+            match self.order {
+                Order::Newest => self.range.to = batch.header().base_offset,
+                Order::Oldest | Order::Live => self.range.from = batch.header().next_offset(),
+            }
+        }
+        if found.piece.batches.is_empty() {
+            self.range.reached_ms = found.reached_ms.or(self.range.reached_ms);
+        }
+        if self.range.from < found.log_start && self.range.len() > 0 {
+            self.fit(found.log_start, i64::MAX, round.gaps);
+        }
+        let Range { from, to, .. } = self.range;
+        match self.order {
+            Order::Newest if found.rest.is_empty() => self.range.to = from,
+            Order::Newest => self.range.to = found.rest.end.min(to).max(from),
+            Order::Oldest | Order::Live if found.rest.is_empty() => self.range.from = to,
+            Order::Oldest | Order::Live => self.range.from = found.rest.start.max(from).min(to),
         }
     }
 

@@ -3,6 +3,7 @@
 //! * `query`: browses, searches and tails. `reading` sends its fetches. `scan` and `lane` decide what to fetch and what to deliver.
 //!   `cursor` carries the state to the next request. `filter` and `shown` match and preview records. `likely` has the
 //!   partitions that a search for a key reads first. `text` finds text in bytes, `path` finds JSON fields, and `decimal` compares numbers.
+//! * `lookup`: the records of one key. `indexed` lets a query use the key index.
 //! * `download`: one whole record. `produce`: new records. `holders` finds the partitions for their tombstones.
 //! * `redrive`: sends dead letters back to their source topics.
 //! * `decoding` and `encoding`: keys and values with schemas.
@@ -17,8 +18,10 @@ pub(super) mod download;
 mod encoding;
 mod filter;
 mod holders;
+mod indexed;
 mod lane;
 mod likely;
+pub(super) mod lookup;
 mod path;
 pub(super) mod produce;
 pub(super) mod query;
@@ -37,7 +40,7 @@ use dlog_client::Client;
 use dlog_metadata::TopicImage;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::error::{ApiError, Result};
 
@@ -49,6 +52,9 @@ const MAX_QUERIES: usize = 4;
 
 /// Limit of downloads in progress on a node.
 const MAX_DOWNLOADS: usize = 2;
+
+/// Limit of key lookups in progress on a node.
+const MAX_LOOKUPS: usize = 16;
 
 /// Limit of the bytes that all queries and downloads of a node read.
 const MAX_BYTES_PER_SECOND: f64 = (64 << 20) as f64;
@@ -63,6 +69,7 @@ type Place = Arc<OwnedSemaphorePermit>;
 pub(super) struct ReadLimits {
     queries: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
     /// When the bytes that were read so far are within the limit.
     paid_until: Mutex<Instant>,
 }
@@ -72,6 +79,7 @@ impl Default for ReadLimits {
         Self {
             queries: Arc::new(Semaphore::new(MAX_QUERIES)),
             downloads: Arc::new(Semaphore::new(MAX_DOWNLOADS)),
+            lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             paid_until: Mutex::new(Instant::now()),
         }
     }
@@ -86,6 +94,14 @@ impl ReadLimits {
             _ => Err(ApiError::busy(
                 "this node is busy reading records for other requests",
             )),
+        }
+    }
+
+    /// Waits for one of the places for lookups. The leaders limit their reading.
+    async fn enter_lookup(&self) -> Result<Place> {
+        match timeout(MAX_WAIT, self.lookups.clone().acquire_owned()).await {
+            Ok(Ok(place)) => Ok(Arc::new(place)),
+            _ => Err(ApiError::busy("this node is busy with other key lookups")),
         }
     }
 

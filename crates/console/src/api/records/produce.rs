@@ -11,9 +11,8 @@ use dlog_schemas::Part;
 use dlog_storage::record::Header;
 use serde::{Deserialize, Serialize};
 
-use super::encoding::{ChosenSchema, Encoder};
+use super::encoding::{ChosenSchema, Encoder, bytes_of};
 use super::holders::{self, Holders};
-use super::text::from_hex;
 use crate::api::caller::{Caller, Changer};
 use crate::api::error::{ApiError, Result};
 use crate::api::now_ms;
@@ -287,17 +286,6 @@ async fn to_bytes(caller: &Caller, topic: &str, records: Vec<NewRecord>) -> Resu
 }
 
 fn ready(record: NewRecord, encoder: &Encoder) -> Result<Ready> {
-    let part = |part: Part,
-                text: Option<String>,
-                hex: Option<String>,
-                chosen: Option<ChosenSchema>| match (chosen, text) {
-        (Some(_), _) if hex.is_some() => Err(ApiError::invalid(format!(
-            "{0}_schema needs JSON in {0}, not {0}_hex",
-            part.name()
-        ))),
-        (Some(chosen), Some(json)) => Ok(Some(encoder.encode(part, &json, &chosen)?.into())),
-        (_, text) => bytes_of(part.name(), text, hex),
-    };
     let headers = record.headers.into_iter().map(|header| {
         Ok(Header {
             key: header.key.into(),
@@ -306,32 +294,12 @@ fn ready(record: NewRecord, encoder: &Encoder) -> Result<Ready> {
     });
     Ok(Ready {
         headers: headers.collect::<Result<_>>()?,
-        key: part(Part::Key, record.key, record.key_hex, record.key_schema)?,
-        value: part(
+        key: encoder.bytes(Part::Key, (record.key, record.key_hex), record.key_schema)?,
+        value: encoder.bytes(
             Part::Value,
-            record.value,
-            record.value_hex,
+            (record.value, record.value_hex),
             record.value_schema,
         )?,
         partition: record.partition,
     })
-}
-
-/// Hex may have spaces and line breaks.
-fn bytes_of(name: &str, text: Option<String>, hex: Option<String>) -> Result<Option<Bytes>> {
-    let hex = match (text, hex) {
-        (text, None) => return Ok(text.map(Bytes::from)),
-        (None, Some(hex)) => hex,
-        (Some(_), Some(_)) => {
-            return Err(ApiError::invalid(format!(
-                "a record may contain {name} or {name}_hex, not both"
-            )));
-        }
-    };
-    let bytes = from_hex(&hex).ok_or_else(|| {
-        ApiError::invalid(format!(
-            "{name}_hex must consist of pairs of the digits 0 to 9 and a to f"
-        ))
-    })?;
-    Ok(Some(bytes.into()))
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::cursor::{Cursor, MAX_PARTITIONS, Range, offsets_in};
 use super::decoding::{Decoder, PastedSchemas};
 use super::filter::{Filter, Matcher};
+use super::indexed::{KeyIndex, KeySearches};
 use super::lane::{Gap, GapReason, Order};
 use super::learn_leaders;
 use super::likely::likely_partitions;
@@ -79,6 +80,8 @@ pub(in crate::api) struct RecordAnswer {
     key_partition: Option<i32>,
     /// Partitions of the topic that the query leaves out.
     other_partitions: usize,
+    /// Null unless the query compares the bytes of one key. Text is also compared with decoded keys if the topic has a key schema.
+    key_index: Option<KeyIndex>,
 }
 
 #[derive(Serialize)]
@@ -110,12 +113,6 @@ pub(in crate::api) async fn query(
         .map(|key| likely_partitions(key, count))
         .unwrap_or_default();
     let partitions = query.choose(&topic, &first)?;
-    if query.any_partition || query.order == Order::Live {
-        first.clear();
-    }
-    let key_partition = key
-        .filter(|_| !first.is_empty())
-        .map(|key| partition_for_key(key, count));
     let mut cursor = query.cursor(&topic, &partitions)?;
     caller.check_quota(Quota::Fetch)?;
     let place = caller
@@ -124,7 +121,15 @@ pub(in crate::api) async fn query(
         .enter(&caller.api.reading.queries)
         .await?;
     let schemas = query.schemas.take().unwrap_or_default();
-    let decoder = Decoder::new(&caller, &name, schemas, &place).await?;
+    let mut decoder = Decoder::new(&caller, &name, schemas, &place).await?;
+    let mut searches = KeySearches::of(&query, &matcher, &topic, &mut decoder).await;
+    let is_indexed = searches.as_ref().is_some_and(KeySearches::is_usable);
+    if query.any_partition || query.order == Order::Live || is_indexed {
+        first.clear();
+    }
+    let key_partition = key
+        .filter(|_| !first.is_empty())
+        .map(|key| partition_for_key(key, count));
     let client = caller.client().await?;
     learn_leaders(&client, &topic).await?;
     let reading = Reading {
@@ -143,9 +148,8 @@ pub(in crate::api) async fn query(
     cursor.add(found);
     let later = cursor.postpone_all_but(&first);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
-    let scan = reading
-        .run(Scan::new(query.order, matcher, limit, &cursor.ranges).with_decoder(decoder))
-        .await?;
+    let scan = Scan::new(query.order, matcher, limit, &cursor.ranges).with_decoder(decoder);
+    let scan = reading.run(scan, searches.as_mut()).await?;
     // After a failure, an answer may still be in flight.
     if cursor.unknown.is_empty()
         && scan
@@ -157,6 +161,7 @@ pub(in crate::api) async fn query(
     }
     Ok(Json(RecordAnswer {
         key_partition,
+        key_index: searches.map(|it| it.state()),
         other_partitions: topic.partitions.len() - partitions.len(),
         ..answer(query.order, cursor, scan, later)
     }))
@@ -272,5 +277,6 @@ fn answer(order: Order, mut cursor: Cursor, scan: Scan, later: Vec<Range>) -> Re
         cursor: cursor.partitions().next().map(|_| cursor.encode()),
         key_partition: None,
         other_partitions: 0,
+        key_index: None,
     }
 }

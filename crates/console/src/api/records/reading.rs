@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout};
 
 use super::cursor::Range;
+use super::indexed::KeySearches;
 use super::lane::{Order, Piece};
 use super::query::RecordQuery;
 use super::scan::{Outcome, ROUND_BYTES, Scan};
@@ -99,15 +100,27 @@ impl Reading<'_> {
     }
 
     /// Fetches until the scan is complete, or its time is over. The first round is always sent.
-    pub(super) async fn run(&self, mut scan: Scan) -> Result<Scan> {
+    pub(super) async fn run(
+        &self,
+        mut scan: Scan,
+        mut searches: Option<&mut KeySearches>,
+    ) -> Result<Scan> {
         let (limits, deadline) = (&self.caller.api.reading, Instant::now() + SCAN_TIME);
         loop {
             let (fetches, began) = (scan.next_fetches(), Instant::now());
             if fetches.is_empty() {
                 return Ok(scan);
             }
-            let results = self.fetch(&fetches, self.query.committed_only).await;
-            let mut outcomes = self.outcomes(&fetches, results).await?;
+            let mut outcomes = match searches.as_mut().filter(|it| it.is_usable()) {
+                Some(searches) => {
+                    let ranges = (&*self.topic.name, &scan.asked_ranges()[..]);
+                    searches.round(self.client, ranges, LEADER_TIMEOUT).await?
+                }
+                None => {
+                    let results = self.fetch(&fetches, self.query.committed_only).await;
+                    self.outcomes(&fetches, results).await?
+                }
+            };
             let mut bytes = outcomes.iter().map(Outcome::bytes).sum();
             if !self.query.committed_only {
                 bytes += self.mark_uncommitted(&fetches, &mut outcomes).await;

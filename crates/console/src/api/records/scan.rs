@@ -8,7 +8,7 @@ use dlog_client::FetchAt;
 use super::cursor::Range;
 use super::decoding::Decoder;
 use super::filter::Matcher;
-use super::lane::{Gap, Lane, Order, Piece, Round};
+use super::lane::{Gap, KeyMatches, Lane, Order, Piece, Round};
 use super::shown::Record;
 use crate::api::error::Result;
 
@@ -34,6 +34,7 @@ const MIN_MATCHES: usize = 4;
 #[derive(Debug)]
 pub(super) enum Outcome {
     Piece(Piece),
+    Matches(KeyMatches),
     /// The fetch offset is not between this start and end of the log.
     OutOfRange(i64, i64),
     /// The leader still downloads the records from the object store. The next round asks again.
@@ -47,6 +48,7 @@ impl Outcome {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Piece(piece) => piece.batches.iter().map(|it| it.bytes().len()).sum(),
+            Self::Matches(found) => found.read_bytes,
             Self::OutOfRange(..) | Self::Loading | Self::Unavailable(_) => 0,
         }
     }
@@ -134,6 +136,12 @@ impl Scan {
         self.asked.iter().map(|(_, fetch)| *fetch).collect()
     }
 
+    /// The partitions of the last fetches, with all their offsets that were not scanned.
+    pub(super) fn asked_ranges(&self) -> Vec<(i32, std::ops::Range<i64>)> {
+        let ranges = self.asked.iter().map(|(at, _)| self.lanes[*at].range);
+        ranges.map(|it| (it.partition, it.from..it.to)).collect()
+    }
+
     /// Takes the results of the last fetches, in their order, and delivers the matches whose turn has come.
     pub(super) fn take(&mut self, outcomes: Vec<Outcome>) {
         let asked = std::mem::take(&mut self.asked);
@@ -157,6 +165,7 @@ impl Scan {
                     lane.take(fetch, &piece, &mut round);
                     round.has_batches |= piece.next > fetch.offset;
                 }
+                Outcome::Matches(found) => lane.take_matches(&found, &mut round),
                 Outcome::OutOfRange(start, end) => lane.fit(start, end, round.gaps),
                 Outcome::Loading => {}
                 Outcome::Unavailable(reason) => {

@@ -462,6 +462,40 @@ export interface HistoryPoint {
   at_ms: Long;
   value?: number | null;
 }
+export interface KeyIndex {
+  is_enabled: boolean;
+  percent?: number | null;
+}
+export interface KeyLookupRequest {
+  at_ms?: Long | null;
+  cursor?: string | null;
+  decode?: boolean;
+  history?: boolean;
+  key?: string | null;
+  key_hex?: string | null;
+  key_schema?: ChosenSchema | null;
+  limit?: number | null;
+  partitions?: number[];
+  schemas?: PastedSchemas | null;
+}
+export interface KeyLookupResponse {
+  cursor?: string | null;
+  indexed_percent?: number | null;
+  is_complete: boolean;
+  is_deleted: boolean;
+  may_be_compacted: boolean;
+  may_be_trimmed: boolean;
+  records: {
+    [k: string]: unknown;
+  }[];
+  unsearched: UnsearchedOffsets[];
+}
+export interface UnsearchedOffsets {
+  error?: string | null;
+  from?: Long | null;
+  partition: number;
+  to?: Long | null;
+}
 export interface LastFailover {
   failover?: FailoverSteps | null;
   nodes: NodePartitions[];
@@ -768,6 +802,7 @@ export interface RecordHeader {
 export interface RecordAnswer {
   cursor?: string | null;
   gaps: Gap[];
+  key_index?: KeyIndex | null;
   key_partition?: number | null;
   other_partitions: number;
   reached_ms?: Long | null;

@@ -13,6 +13,7 @@ import { Field } from "../parts/dialog";
 import { Failed, Head, Panel, Warning } from "../parts/layout";
 import { type Column, Table } from "../parts/table";
 import { Name, Num } from "../parts/values";
+import { KeyIndexNote } from "./records/key-index";
 import { recordCommand } from "./records/query";
 import { NOTHING, type Results, readOn } from "./records/reader";
 import { pastedSchemas } from "./records/schemas";
@@ -130,6 +131,7 @@ function Coverage({
           {gaps.length > 0 ? "The search has gaps" : "Continue in the topic"}
         </a>
       )}
+      <KeyIndexNote topic={topic} answer={answer} isReading={isReading && answer.cursor !== null} />
     </>
   );
 }

@@ -12,6 +12,7 @@ import { Action, Failed, Panel, Pick, Warning } from "../../parts/layout";
 import { Details } from "./details";
 import { Filters, validFilter } from "./filters";
 import { Histogram } from "./histogram";
+import { KeyIndexNote } from "./key-index";
 import { ProduceDialog, written } from "./produce";
 import { orderOf, type Params, recordCommand, recordQuery } from "./query";
 import { MAX_ROWS, type Reader, useReader } from "./reader";
@@ -174,6 +175,13 @@ function Records({
       ) : (
         <Status reader={reader} order={order} params={params}>
           <Histogram key={reader.source} topic={name} query={query} reader={reader} />
+          <KeyIndexNote
+            key={`index ${reader.source}`}
+            topic={name}
+            answer={reader.answer}
+            isReading={reader.isReading}
+            blocked={lacks(missing_rights, "ALTER_CONFIGS", "topic")}
+          />
         </Status>
       )}
       {!unreadable && (
