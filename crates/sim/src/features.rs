@@ -61,6 +61,8 @@ pub enum Feature {
     FaultyDisks,
     /// Topics commit by quorum, and an administrator switches them between both rules.
     Quorum,
+    /// An administrator turns key indexes on and off, and readers search for keys. Requires `changes`.
+    KeyIndex,
 }
 
 impl Feature {
@@ -76,9 +78,12 @@ impl Feature {
             Self::StreamsGroups => &[Self::Transactions],
             Self::Accidents => &[Self::Copies, Self::Tiering],
             Self::Restore => &[Self::Copies, Self::Changes],
-            Self::Retention | Self::Growth | Self::DeleteRecords | Self::Moves | Self::Lookups => {
-                &[Self::Changes]
-            }
+            Self::Retention
+            | Self::Growth
+            | Self::DeleteRecords
+            | Self::Moves
+            | Self::Lookups
+            | Self::KeyIndex => &[Self::Changes],
             _ => &[],
         }
     }
@@ -87,9 +92,12 @@ impl Feature {
     fn percent(self) -> u64 {
         match self {
             Self::Changes => 90,
-            Self::Copies | Self::Tiering | Self::Compaction | Self::Transactions | Self::Quorum => {
-                75
-            }
+            Self::Copies
+            | Self::Tiering
+            | Self::Compaction
+            | Self::Transactions
+            | Self::Quorum
+            | Self::KeyIndex => 75,
             Self::Recovery | Self::Groups | Self::ShareGroups | Self::Conditions | Self::Queues => {
                 33
             }

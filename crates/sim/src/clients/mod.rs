@@ -8,6 +8,7 @@ mod classic;
 mod commit_rule;
 mod counter;
 mod erase;
+pub mod key_index;
 pub mod keyed;
 mod member;
 pub mod mirror;

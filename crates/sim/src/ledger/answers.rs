@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anyhow::{Result, bail, ensure};
+use dlog_protocol::key_search::KeyFilter;
 use dlog_storage::record::Record;
 
 use super::partition::{Committed, Fate};
 
-/// The answer to a fetch.
+/// The answer to a fetch, or to a search for a key.
 #[derive(Debug, Default)]
 pub struct Read {
     /// The reader's positions before and after it.
@@ -21,6 +22,16 @@ pub struct Read {
     pub leader_epoch: i32,
     /// The request was sent at this time or later, in Unix ms.
     pub sent_ms: i64,
+    /// The filter of a search.
+    pub filter: Option<KeyFilter>,
+}
+
+impl Read {
+    fn wants(&self, record: &Record) -> bool {
+        self.filter.as_ref().is_none_or(|it| {
+            record.key.as_ref() == Some(&it.key) && record.timestamp_ms <= it.max_timestamp_ms
+        })
+    }
 }
 
 /// The answer to the lookup of a time.
@@ -77,6 +88,12 @@ impl Committed {
             "a reader gets {record:?} instead of {original:?}"
         );
         ensure!(
+            read.wants(record) && read.offsets.contains(&offset),
+            "a reader of {:?} with the filter {:?} gets {record:?}",
+            read.offsets,
+            read.filter
+        );
+        ensure!(
             !read.is_committed || fate == Fate::Committed,
             "a reader of committed records gets offset {offset}, whose transaction is {fate:?}"
         );
@@ -97,13 +114,15 @@ impl Committed {
     }
 
     fn check_skipped(&self, read: &Read) -> Result<()> {
-        let required = self.required(read.offsets.start).map(|it| it.record.offset);
-        for offset in required.take_while(|offset| *offset < read.offsets.end) {
+        let required = self.required(read.offsets.start).map(|it| &it.record);
+        let required = required.take_while(|it| it.offset < read.offsets.end);
+        for offset in required.filter(|it| read.wants(it)).map(|it| it.offset) {
             let fate = self.fate(offset);
             ensure!(
                 read.records.contains_key(&offset) || (read.is_committed && fate == Fate::Aborted),
-                "a record is lost: a reader of {:?} does not get offset {offset}, which is {fate:?}",
-                read.offsets
+                "a record is lost: a reader of {:?} with the filter {:?} does not get offset {offset}, which is {fate:?}",
+                read.offsets,
+                read.filter
             );
         }
         Ok(())
@@ -115,6 +134,7 @@ impl Committed {
         for (offset, entry) in self.entries.range(read.offsets.clone()) {
             if let (Some(key), None) = (&entry.record.key, &entry.record.value)
                 && self.fate(*offset) == Fate::Committed
+                && read.wants(&entry.record)
                 && !read.records.contains_key(offset)
                 && self.is_newest(key, *offset)
             {
@@ -186,6 +206,7 @@ mod tests {
             is_committed: true,
             leader_epoch: 0,
             sent_ms,
+            filter: None,
         };
         partition.check(&Answer::Read(read), sent_ms).is_ok()
     }
@@ -206,6 +227,34 @@ mod tests {
                 is_right,
                 "{end}: {offsets:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_search_gets_the_committed_records_of_its_key() {
+        let rows: [(_, &[i64], _); 5] = [
+            (30, &[1, 3], true),
+            (30, &[1], false),
+            (29, &[1], true),
+            (29, &[1, 3], false),
+            (30, &[0, 1, 3], false),
+        ];
+        for (max_timestamp_ms, offsets, is_right) in rows {
+            let mut partition = partition(0);
+            let record = |at: &i64| (*at, partition.entries[at].record.clone());
+            let search = Answer::Read(Read {
+                offsets: 0..6,
+                records: offsets.iter().map(record).collect(),
+                is_committed: true,
+                filter: Some(KeyFilter {
+                    key: "b".into(),
+                    is_newest_first: false,
+                    max_timestamp_ms,
+                    max_records: 9,
+                }),
+                ..Read::default()
+            });
+            assert_eq!(partition.check(&search, 0).is_ok(), is_right, "{offsets:?}");
         }
     }
 

@@ -6,6 +6,7 @@
 //! The rules are:
 //!
 //! * A fetch returns the committed records at their offsets, and omits only those that deletion or compaction may have removed.
+//! * A search for a key returns the same records of that key as a fetch.
 //! * The log start offset advances only through retention, `DeleteRecords`, disabled tiering, or a mirror's source.
 //! * A `read_committed` consumer receives no record of an open or aborted transaction.
 //! * No value outlives its tombstone. A value that compaction has removed from all replicas reappears only from a restore or an old

@@ -24,6 +24,7 @@ mod tiered;
 mod trailing;
 mod work;
 mod world;
+mod wrong_key_index;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -202,6 +203,9 @@ impl World {
         }
         if self.has(Feature::Queues) && !are_slow_jobs_first {
             self.run_slow_jobs()?;
+        }
+        if self.has(Feature::KeyIndex) && self.random.chance(wrong_key_index::PERCENT) {
+            self.survive_wrong_key_indexes()?;
         }
         if self.has(Feature::Quorum)
             && self.machines.len() > 1

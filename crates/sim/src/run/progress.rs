@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use dlog_client::ClientConfig;
 
 use super::{PULSED, Task, World};
+use crate::Features;
 use crate::clients::{self, Commit, Pulse, Shared};
 use crate::faults::Fault;
 use crate::ledger::Observer;
@@ -134,7 +135,11 @@ impl World {
     /// Starts one client for each topic, which reads it to its end.
     pub(super) fn begin_pulse_readers(&self, load: &PulseLoad) -> Vec<Task> {
         let begin = |topic: &&str| {
-            let reading = clients::scan_last(self.shared.clone(), (*topic).to_owned(), false);
+            let reading = clients::scan_last(
+                self.shared.clone(),
+                (*topic).to_owned(),
+                Features::default(),
+            );
             self.begin(&format!("the reader of {topic}"), reading)
         };
         load.topics.iter().map(begin).collect()

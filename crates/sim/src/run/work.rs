@@ -14,8 +14,8 @@ use super::{CHANGING, INPUT, JOBS, OUTPUT, RECREATED, STATES, TABLE, TASKS, Task
 use crate::clients::queue::{Queue, check_alarm};
 use crate::clients::tiered::{self, OFFLOADING};
 use crate::clients::{
-    self, Admin, Counter, Load, RecreatedTopic, Route, Scope, ShareGroup, Shared, keyed, owned,
-    recreated, secure,
+    self, Admin, Counter, Load, RecreatedTopic, Route, Scope, ShareGroup, Shared, key_index, keyed,
+    owned, recreated, secure,
 };
 use crate::ledger::Observer;
 use crate::machine::PEER_PORT;
@@ -161,6 +161,7 @@ impl World {
             let switching = clients::switch_commit_rules(shared.clone(), &[INPUT, OUTPUT, TABLE]);
             working.push(self.begin("the switch of commit rules", switching));
         }
+        working.extend(self.begin_switching_key_indexes());
         if self.has(Feature::Operations) && self.machines.len() > 1 {
             working.push(self.begin(
                 "the operator",
@@ -174,6 +175,7 @@ impl World {
     pub(super) fn begin_work_after_recovery(&mut self) -> Result<Work> {
         let mut working = self.begin_keyed_writers(&self.shared);
         working.extend(self.begin_scanners(&self.shared));
+        working.extend(self.begin_switching_key_indexes());
         working.extend(self.begin_admins(&self.shared, &CHANGING, Scope::All));
         let mut work = Work {
             working,
@@ -196,10 +198,10 @@ impl World {
             self.check_tiering()?;
         }
         for topic in self.image()?.topics().filter(|it| !is_internal(&it.name)) {
-            let (name, looks_up) = (topic.name.to_string(), self.has(Feature::Lookups));
+            let (name, features) = (topic.name.to_string(), self.options.features);
             work.read_last(
                 &topic.name,
-                clients::scan_last(self.shared.clone(), name, looks_up),
+                clients::scan_last(self.shared.clone(), name, features),
             );
         }
         let readers = work.last_readers.into_iter();
@@ -300,10 +302,23 @@ impl World {
 
     fn begin_scanners(&self, shared: &Arc<Shared>) -> Vec<Task> {
         let scanner = |topic: &&'static str| {
-            let work = clients::scan(shared.clone(), topic, self.has(Feature::Lookups));
+            let work = clients::scan(shared.clone(), topic, self.options.features);
             self.begin(&format!("the reader of {topic}"), work)
         };
         self.changing().iter().map(scanner).collect()
+    }
+
+    fn begin_switching_key_indexes(&self) -> Option<Task> {
+        let optional = [
+            (Feature::Compaction, TABLE),
+            (Feature::Copies, STATES),
+            (Feature::Tiering, TRIMMED),
+        ];
+        let used = optional.into_iter().filter(|(it, _)| self.has(*it));
+        let topics = CHANGING.into_iter().chain(used.map(|(_, topic)| topic));
+        let switching = key_index::switch_key_indexes(self.shared.clone(), topics.collect());
+        self.has(Feature::KeyIndex)
+            .then(|| self.begin("the switch of key indexes", switching))
     }
 
     /// One administrator for each topic; none in a run without changes.
