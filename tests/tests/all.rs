@@ -31,6 +31,7 @@ mod history_generated;
 mod history_planted;
 mod hostile;
 mod journal;
+mod key_lookup;
 mod lag;
 mod log_command;
 mod lost_copies;

@@ -11,8 +11,8 @@ use dlog_system_tests::server::Server;
 
 /// Transactions of several producers, one beside the other, over several segments: committed,
 /// aborted, and one that is open from offset `open_from` on. Returns the records that a reader of
-/// committed records gets, and `open_from`.
-fn write(dir: &Path) -> (Vec<String>, i64) {
+/// committed records gets, and `open_from`. All have the key `k`.
+pub fn write(dir: &Path) -> (Vec<String>, i64) {
     let config = LogConfig {
         segment_bytes: 2_000,
         ..LogConfig::default()
@@ -32,7 +32,9 @@ fn write(dir: &Path) -> (Vec<String>, i64) {
                     .producer(producer, 0, round * 2 + half)
                     .transactional(true)
                     .compression(Compression::Lz4, None);
-                batch.push(1, None, Some(value.as_bytes()), &[]).unwrap();
+                batch
+                    .push(1, Some(b"k"), Some(value.as_bytes()), &[])
+                    .unwrap();
                 log.append_batches(batch.build().unwrap(), leader).unwrap();
                 if (round + producer as i32) % 3 != 0 {
                     seen.push(value);
@@ -56,7 +58,7 @@ fn write(dir: &Path) -> (Vec<String>, i64) {
         let mut batch = BatchBuilder::new()
             .producer(if transactional { 4 } else { 5 }, 0, 0)
             .transactional(transactional);
-        batch.push(1, None, Some(b"behind"), &[]).unwrap();
+        batch.push(1, Some(b"k"), Some(b"behind"), &[]).unwrap();
         log.append_batches(batch.build().unwrap(), leader).unwrap();
     }
     log.close().unwrap();

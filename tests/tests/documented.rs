@@ -40,6 +40,7 @@ const SESSIONS: [&[&str]; 2] = [
         "README.md",
         "docs/SCHEMAS.md",
         "docs/QUEUES.md",
+        "docs/KEY_LOOKUP.md",
         "docs/TUTORIAL.md",
     ],
     &[

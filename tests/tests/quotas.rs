@@ -35,7 +35,7 @@ fn produce(server: &Server, bytes: usize) -> i32 {
 }
 
 /// Returns the status, the header `Retry-After` and the body.
-fn post(server: &Server, path: &str, body: &Value) -> (u16, Option<u64>, Value) {
+pub fn post(server: &Server, path: &str, body: &Value) -> (u16, Option<u64>, Value) {
     let body = body.to_string();
     let request = format!(
         "POST /api/v1/{path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\

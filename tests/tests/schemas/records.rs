@@ -326,6 +326,38 @@ fn a_header_names_a_schema_and_a_pasted_one_wins() {
 }
 
 #[test]
+fn a_key_with_a_schema_is_looked_up_by_its_json() {
+    let node = start();
+    node.cli
+        .run(&[
+            "topic",
+            "alter",
+            "orders",
+            "--config",
+            "dlog.key.index=true",
+        ])
+        .unwrap();
+    let record = json!({"key": "\"a\"", "key_schema": {"subject": "orders-key"}, "value": ORDER, "value_schema": {"subject": "orders-value"}});
+    assert_eq!(
+        node.post("orders/records", &json!({"records": [record]})).0,
+        200
+    );
+    let printed = node
+        .cli
+        .run(&["get", "orders", "\"a\"", "--key-schema", "--decode"]);
+    assert_eq!(printed.unwrap(), format!("{ORDER}\n"));
+    let request = json!({"key": "\"a\"", "key_schema": {"subject": "orders-key"}, "decode": true});
+    let (_, found) = node.post("orders/records/lookup", &request);
+    assert_eq!(
+        found["records"][0]["value_decoded"]["item"], "tea",
+        "{found}"
+    );
+    // The index has only the encoded key.
+    let filter = json!({"filters": [{"field": "key", "test": "is", "text": "a"}]});
+    assert_eq!(node.query("orders", filter).len(), 1);
+}
+
+#[test]
 fn tiny_records_with_huge_json_take_little_work() {
     let node = start();
     node.registry.register(

@@ -7,10 +7,12 @@
 //! of groups that went back, and for replicas that differ. If the release has logins and object storage, the nodes use both
 //! (`secured`). The same holds for tiered topics, mirrors and schemas ([`features`]). Before the downgrade, the cluster commits by
 //! quorum for a while (`commit_rule`). The downgrade begins with a degraded node in a mixed cluster (`verdict`). Before all that,
-//! the last release opens the data directory of a single current node that was killed with records in its write buffer.
+//! the last release opens the data directory of a single current node that was killed with records in its write buffer,
+//! and one with key indexes (`key_index`).
 
 mod commit_rule;
 pub mod features;
+mod key_index;
 mod own;
 pub(crate) mod release;
 mod roll;
@@ -76,6 +78,7 @@ pub fn run(steps: &mut Steps, options: &UpgradeOptions) {
         // Releases without a journal refuse such a folder.
         if options.from == LAST_RELEASE {
             go_back_after_kill(&versions).context("on the way back after a kill")?;
+            key_index::go_back_and_forth(&versions).context("with a key index")?;
         }
         let programs = match Programs::prepare(root, versions.new.clone(), &LIBRARIES)? {
             Ok(programs) => programs,
