@@ -52,7 +52,9 @@ pub fn go_and_c(root: &Path) -> Result<()> {
     let module = root.join("tests/compat/nats");
     let unformatted = must(Command::new("gofmt").args(["-l", "."]).current_dir(&module))?;
     ensure!(unformatted.is_empty(), "run gofmt on {unformatted}");
-    run(Command::new("go").arg("vet").current_dir(&module))?;
+    run(Command::new("go")
+        .args(["vet", "./..."])
+        .current_dir(&module))?;
     let mut compiler = Command::new("cc");
     compiler.args(["-std=gnu23", "-fsyntax-only", "-Wall", "-Wextra", "-Werror"]);
     run(compiler.arg(root.join("tests/clients/src/faults/syncs.c")))

@@ -3,13 +3,14 @@
 //!
 //! [`records`] is the main comparison: writes and reads of records. [`mod@duties`] measures other work of a broker, with
 //! [`compaction`] and [`offsets`] in modules of their own, and [`tls`] the cost of encryption; both take their records from [`load`].
-//! [`mirror`] measures moves from Kafka, beside [`mirror_maker`].
+//! [`mirror`] measures moves from Kafka, beside [`mirror_maker`], and [`keys`] measures key lookups.
 //! [`brokers`] starts both brokers. [`machine`] describes the machine and keeps the page cache as full as after a long uptime.
 //! [`report`] computes medians and saves the reports.
 
 mod brokers;
 mod compaction;
 mod duties;
+mod keys;
 mod load;
 mod machine;
 mod mirror;
@@ -99,7 +100,10 @@ pub struct BenchOptions {
     /// Measure a mirror from Kafka, beside MirrorMaker 2.
     #[arg(long, conflicts_with_all = ["duties", "tls"])]
     pub mirror: bool,
-    /// Also save the report in target/bench, as records.md with performance.svg, or as duties.md, tls.md or mirror.md.
+    /// Measure key lookups in 1 GB and 10 GB, beside scans and NATS.
+    #[arg(long, conflicts_with_all = ["duties", "tls", "mirror"])]
+    pub keys: bool,
+    /// Also save the report in target/bench, as records.md with performance.svg, or as duties.md, tls.md, mirror.md or keys.md.
     #[arg(long)]
     pub write: bool,
 }
@@ -155,6 +159,8 @@ pub fn run(root: &Path, options: &BenchOptions) -> Result<()> {
         tls::run(root, &folder, &options.programs(root)?, options)
     } else if options.mirror {
         mirror::run(root, &folder, options.programs(root)?, options)
+    } else if options.keys {
+        keys::run(root, &folder, &options.own_programs(root)?, options)
     } else if options.duties {
         let brokers = Brokers::new(&folder, options.programs(root)?)?;
         duties(root, &folder, brokers, options)

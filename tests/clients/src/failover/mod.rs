@@ -15,7 +15,7 @@ mod commits;
 mod console;
 mod idle;
 mod measure;
-mod nats;
+pub mod nats;
 mod producers;
 mod sick;
 

@@ -11,12 +11,16 @@ use super::NODES;
 use crate::network::Network;
 use crate::process::{Guarded, must};
 
-/// Builds the server and the client. Returns the directory with both.
-pub(super) fn build(root: &Path) -> Result<PathBuf> {
+/// Builds the NATS server and its clients. Returns their directory.
+///
+/// # Errors
+/// If Go is missing or fails.
+pub fn build(root: &Path) -> Result<PathBuf> {
     let directory = root.join("target/compat/nats");
     for (name, package) in [
         ("nats-server", "github.com/nats-io/nats-server/v2"),
         ("nats-client", "."),
+        ("nats-keys", "./keys"),
     ] {
         let mut go = Command::new("go");
         go.args(["build", "-mod=readonly", "-o"]);
