@@ -598,6 +598,7 @@ async fn a_setting_that_kafka_lacks_is_not_copied_to_it() {
             "dlog.commit",
             "dlog.deletion.protection",
             "dlog.flush",
+            "dlog.key.index",
             "dlog.remote.copy",
             "dlog.schema.check",
             "dlog.schema.check.key"
