@@ -4,10 +4,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 use dlog_protocol::key_search::{KEY_SEARCH_TAG, KeyFilter, KeySearch};
+use dlog_storage::record::{BATCH_HEADER_BYTES, BatchBuilder, Compression};
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::operator::Operator;
-use dlog_system_tests::produce::fetch_request;
+use dlog_system_tests::produce::{fetch_request, now_ms, produce_request, produced_at};
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
@@ -45,14 +46,20 @@ fn produce(cli: &Cli, options: &str, records: impl IntoIterator<Item = Value>) {
         .unwrap();
 }
 
-/// Two megabytes of records with the keys 0 to 1999, in batches of 16 KB.
-fn produce_haystack(cli: &Cli, topic: &str) {
-    let record = |n: usize| json!({"key": n.to_string(), "value": format!("{n:01000}")});
-    produce(
-        cli,
-        &format!("{topic} --batch-bytes 16000"),
-        (0..2000).map(record),
-    );
+/// Writes two megabytes of records with the keys 0 to 1999 to the first partition of `t`, in batches of 20 KB.
+fn produce_haystack(server: &Server) {
+    let mut connection = Connection::open(server.kafka).unwrap();
+    for first in (0..2000).step_by(20) {
+        let mut batch = BatchBuilder::new();
+        for n in first..first + 20 {
+            let (key, value) = (n.to_string(), format!("{n:01000}"));
+            batch
+                .push(now_ms(), Some(key.as_bytes()), Some(value.as_bytes()), &[])
+                .unwrap();
+        }
+        let request = produce_request("t", 0, batch.build().unwrap(), -1);
+        produced_at(&connection.call(9, &request).unwrap()).unwrap();
+    }
 }
 
 fn wait_for_index(server: &Server) {
@@ -117,7 +124,7 @@ fn the_records_of_a_key_are_merged_from_all_partitions_with_and_without_an_index
     let (large, large_file) = ("k".repeat(1_000_000), dir.path().join("key"));
     std::fs::write(&large_file, &large).unwrap();
     produce(&cli, "t", [json!({"key": large, "value": "large"})]);
-    produce_haystack(&cli, "t");
+    produce_haystack(&server);
 
     for is_indexed in [false, true] {
         if is_indexed {
@@ -255,11 +262,12 @@ fn a_scan_counts_toward_the_quota_and_the_index_avoids_it_after_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path()).unwrap();
     let cli = Cli::new(server.kafka);
-    produce_haystack(&cli, "t");
+    run(&cli, "topic create t");
+    produce_haystack(&server);
     run(&cli, &format!("topic alter t {INDEXED}"));
     let is_whole = || server.metric("dlog_key_index_bytes").unwrap() > 8.0 * 2000.0;
     wait_for("the key index", || is_whole().then_some(())).unwrap();
-    run(&cli, "quota set --user ANONYMOUS consumer_byte_rate=60000");
+    run(&cli, "quota set --user ANONYMOUS consumer_byte_rate=200000");
     server.kill().unwrap();
 
     let server = Server::start(dir.path()).unwrap();
@@ -287,6 +295,56 @@ fn a_scan_counts_toward_the_quota_and_the_index_avoids_it_after_a_kill() {
 }
 
 #[test]
+fn the_last_page_reports_a_tombstone_of_an_earlier_page() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    produce(
+        &cli,
+        "t",
+        (1..=16).map(|n| json!({"key": "k", "value": (n < 16).then_some("v")})),
+    );
+    produce_haystack(&server);
+    let mut request = json!({"key": "k", "history": true, "limit": 16});
+    request["cursor"] = look_up(&server, &request)["cursor"].take();
+    let last = look_up(&server, &request);
+    assert_eq!(
+        [&last["records"], &last["is_complete"], &last["is_deleted"]],
+        [&json!([]), &json!(true), &json!(true)]
+    );
+}
+
+/// The broker does not decode the records of a producer unless it has to.
+#[test]
+fn a_malformed_batch_is_reported_and_not_taken_for_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    run(&cli, &format!("topic create t {INDEXED}"));
+    produce(&cli, "t", [json!({"key": "k", "value": "before"})]);
+    let mut builder = BatchBuilder::new().compression(Compression::Gzip, None);
+    builder.push(1, Some(b"k"), Some(b"v"), &[]).unwrap();
+    let mut batch = builder.build().unwrap().to_vec();
+    batch[BATCH_HEADER_BYTES..].fill(7);
+    let crc = crc32c::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    let response = Connection::open(server.kafka)
+        .unwrap()
+        .call(9, &produce_request("t", 0, batch.into(), -1));
+    produced_at(&response.unwrap()).unwrap();
+    produce(&cli, "t", [json!({"key": "k", "value": "after"})]);
+
+    let (code, printed, notes) = outcome(&cli, "get t k --history");
+    assert!(
+        code == 1 && notes.contains("a batch that cannot be decoded"),
+        "{printed}{notes}"
+    );
+    assert_eq!(printed, "before\n");
+    assert_eq!(query(&server, "k", json!({})).0.len(), 2);
+    assert!(!server.log().unwrap().contains("fetch_failed"));
+}
+
+#[test]
 fn offloaded_records_are_found() {
     let dir = tempfile::tempdir().unwrap();
     let options = ServerOptions::new(dir.path().join("data"))
@@ -297,7 +355,7 @@ fn offloaded_records_are_found() {
     let server = options.start().unwrap();
     let cli = Cli::new(server.kafka);
     run(&cli, &format!("topic create t {INDEXED}"));
-    produce_haystack(&cli, "t");
+    produce_haystack(&server);
     let operator = Operator {
         program: binary().unwrap(),
         bootstrap: server.kafka.to_string(),

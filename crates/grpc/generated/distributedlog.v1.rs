@@ -2840,7 +2840,7 @@ pub struct GetRequest {
     #[prost(string, tag = "7")]
     pub cursor: ::prost::alloc::string::String,
 }
-/// The result of a lookup, or a page of it. A key has no record if `records` is empty and `complete` is set.
+/// The result of a lookup, or a page of it. A key has no record if no page has one and `complete` is set.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
     /// The records. A page can be empty although it has a `cursor`.
@@ -2849,7 +2849,7 @@ pub struct GetResponse {
     /// Set if the lookup is finished and has searched all partitions.
     #[prost(bool, tag = "2")]
     pub complete: bool,
-    /// Set if the last record of the lookup is in this response and is a tombstone.
+    /// Set if the lookup is finished and its last record is a tombstone.
     #[prost(bool, tag = "3")]
     pub deleted: bool,
     /// Continues the lookup. Empty if it is finished.

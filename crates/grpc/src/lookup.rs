@@ -80,7 +80,7 @@ fn response(lookup: &KeyLookup, page: Vec<Found>) -> GetResponse {
     };
     GetResponse {
         complete: lookup.is_complete(),
-        deleted: lookup.is_deleted(&page),
+        deleted: lookup.is_deleted(),
         records: page.into_iter().map(found).collect(),
         cursor: lookup.cursor().unwrap_or_default(),
         unsearched: lookup.unsearched().into_iter().map(unsearched).collect(),

@@ -119,7 +119,8 @@ impl Indexer {
             index: Index::default(),
             retired: Vec::new(),
             seen: None,
-            recent_start: log.last_stable_offset(),
+            // After a start, the last stable offset of a replica is not known yet.
+            recent_start: log.log_end_offset(),
             gaps: Vec::new(),
             failed: BTreeSet::new(),
         };

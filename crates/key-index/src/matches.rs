@@ -115,7 +115,7 @@ pub(crate) struct Matches {
 }
 
 impl Matches {
-    /// Verifies the next batch, and adds its matches within `offsets`. Returns its uncompressed size in bytes.
+    /// Adds the matches of the next batch within `offsets`. Returns its uncompressed size in bytes.
     pub(crate) fn add(
         &mut self,
         (batch, aborted): (&Batch, &[AbortedTransaction]),
@@ -123,7 +123,6 @@ impl Matches {
         query: &Query,
         limits: Limits,
     ) -> Result<usize, RecordError> {
-        batch.verify_crc()?;
         let header = batch.header();
         let contains_batch = |it: &AbortedTransaction| {
             it.producer_id == header.producer_id

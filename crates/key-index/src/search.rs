@@ -23,6 +23,9 @@ const READ_BYTES: usize = if cfg!(test) { 200 } else { 256 << 10 };
 /// The size limit of the first window, in bytes. It exceeds the tail of an indexed log.
 const FIRST_WINDOW_BYTES: usize = 2 * READ_BYTES;
 
+/// The number of offsets in the first window.
+const FIRST_WINDOW_OFFSETS: i64 = READ_BYTES as i64 / 128;
+
 /// The limit doubles with each window, up to this size.
 const MAX_WINDOW_BYTES: usize = 16 * READ_BYTES;
 
@@ -74,6 +77,8 @@ pub struct Search {
     window: Option<Window>,
     /// The number of offsets and the size limit of the next window.
     next_window: (i64, usize),
+    /// No window crosses this offset, because earlier records must be downloaded.
+    local_start: i64,
     /// The matches, in the order of the search.
     pub matches: Vec<Match>,
     /// The bytes that were read from the log, uncompressed.
@@ -99,7 +104,8 @@ impl Search {
             index: index.filter(|index| index.is_valid_for(log)),
             rest: offsets.start.min(offsets.end)..offsets.end,
             window: None,
-            next_window: (i64::MAX, FIRST_WINDOW_BYTES),
+            next_window: (FIRST_WINDOW_OFFSETS, FIRST_WINDOW_BYTES),
+            local_start: log.local_start_offset(),
             matches: Vec::new(),
             read_bytes: 0,
             reached_ms: None,
@@ -167,7 +173,11 @@ impl Search {
         let mut covered = wanted;
         let mut bytes = 0;
         for batch in &batches {
-            bytes += self.add(&mut matches, batch, &read.aborted, &self.rest())?;
+            bytes += match self.add(&mut matches, batch, &read.aborted, &self.rest()) {
+                // The next step begins with this batch.
+                Err(Error::Malformed { .. }) if bytes > 0 => break,
+                added => added?,
+            };
             covered.start = covered.start.min(batch.header().base_offset);
             covered.end = batch.header().next_offset();
             if max_bytes > 0 {
@@ -187,7 +197,10 @@ impl Search {
         source: &mut S,
     ) -> Result<Step, S::Error> {
         let (length, max_bytes) = self.next_window;
-        let start = part.start.max(part.end.saturating_sub(length));
+        let mut start = part.start.max(part.end.saturating_sub(length));
+        if self.local_start < part.end {
+            start = start.max(self.local_start);
+        }
         let mut window = self.window.take().unwrap_or(Window {
             offsets: start..part.end,
             next: start,
@@ -205,8 +218,16 @@ impl Search {
             window.next = end;
         }
         for batch in &batches {
-            window.bytes += self.add(&mut window.matches, batch, &read.aborted, &window.offsets)?;
             window.next = batch.header().next_offset();
+            window.bytes +=
+                match self.add(&mut window.matches, batch, &read.aborted, &window.offsets) {
+                    // The later batches come first, and may be enough.
+                    Err(Error::Malformed { .. }) if window.next < end => {
+                        self.next_window.0 = end - window.next;
+                        return Ok(Step::Continues);
+                    }
+                    added => added?,
+                };
             window
                 .first_timestamp_ms
                 .get_or_insert(batch.header().max_timestamp);
@@ -230,7 +251,7 @@ impl Search {
         Ok(Step::Continues)
     }
 
-    /// Adds the matches of a batch, and returns its uncompressed size.
+    /// Verifies a batch, adds its matches, and returns its uncompressed size.
     fn add(
         &mut self,
         matches: &mut Matches,
@@ -238,8 +259,10 @@ impl Search {
         aborted: &[AbortedTransaction],
         offsets: &Range<i64>,
     ) -> Result<usize, Error> {
+        let offset = batch.header().base_offset;
+        batch.verify_crc().map_err(Error::in_batch(offset))?;
         let added = matches.add((batch, aborted), offsets, &self.query, self.room);
-        let bytes = added.map_err(Error::in_batch(batch.header().base_offset))?;
+        let bytes = added.map_err(|source| Error::Malformed { offset, source })?;
         self.read_bytes += bytes as u64;
         Ok(bytes)
     }

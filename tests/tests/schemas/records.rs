@@ -354,7 +354,22 @@ fn a_key_with_a_schema_is_looked_up_by_its_json() {
     );
     // The index has only the encoded key.
     let filter = json!({"filters": [{"field": "key", "test": "is", "text": "a"}]});
-    assert_eq!(node.query("orders", filter).len(), 1);
+    assert_eq!(node.query("orders", filter.clone()).len(), 1);
+    // Its schema may also belong to the subject of another topic.
+    node.cli
+        .run(&[
+            "topic",
+            "create",
+            "other",
+            "--config",
+            "dlog.key.index=true",
+        ])
+        .unwrap();
+    assert_eq!(
+        node.post("other/records", &json!({"records": [record]})).0,
+        200
+    );
+    assert_eq!(node.query("other", filter).len(), 1);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `cargo xtask bench --keys`: key lookups on one node, beside scans and the last message of a subject in NATS JetStream.
 //!
-//! Each record has 200 bytes and its own key. A tenth of the lookups are for keys that do not exist.
+//! Each record has 200 bytes and its own key, and batches have up to 1 MB. A tenth of the lookups are for keys that do not exist.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -84,7 +84,7 @@ impl Node {
         let line = format!("%.0f:{}", "v".repeat(VALUE_BYTES));
         seq.args(["--format", &line, "0", &(records - 1).to_string()]);
         let mut lines = Guarded(seq.stdout(Stdio::piped()).spawn()?);
-        let mut producing = operator.command("produce t --key-separator : --batch-bytes 16384");
+        let mut producing = operator.command("produce t --key-separator :");
         must(producing.stdin(lines.stdout.take().context("the output is piped")?))?;
         retry("the key index", || {
             let (size, pending) = (

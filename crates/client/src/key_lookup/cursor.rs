@@ -7,7 +7,7 @@ use dlog_protocol::{FieldError, FieldReader, FieldWriter};
 use super::merge::{Merge, Partition, Removals};
 
 /// The least size of a partition, in bytes.
-const PARTITION_BYTES: usize = 37;
+const PARTITION_BYTES: usize = 38;
 
 /// `query` is a checksum of the topic and the query.
 pub(super) fn encode(merge: &Merge, query: u32) -> String {
@@ -15,6 +15,7 @@ pub(super) fn encode(merge: &Merge, query: u32) -> String {
     fields.raw(&query.to_be_bytes());
     fields.bool(merge.removals.by_deletion);
     fields.bool(merge.removals.by_compaction);
+    fields.bool(merge.is_deleted);
     fields.count(Some(merge.partitions.len()), "Partitions");
     for partition in merge.undelivered() {
         fields.i32(partition.index);
@@ -23,6 +24,7 @@ pub(super) fn encode(merge: &Merge, query: u32) -> String {
         fields.i64(partition.end);
         fields.bool(partition.next_ms.is_some());
         fields.i64(partition.next_ms.unwrap_or(0));
+        fields.bool(partition.is_overtaken);
     }
     // This fails only for a count of 2^31.
     URL_SAFE_NO_PAD.encode(fields.finish().unwrap_or_default())
@@ -44,6 +46,7 @@ fn read(fields: &mut FieldReader<'_>, is_newest_first: bool) -> Result<Merge, Fi
         by_deletion: fields.bool("Deleted")?,
         by_compaction: fields.bool("Compacted")?,
     };
+    let is_deleted = fields.bool("Tombstone")?;
     let partitions = (0..fields.count(PARTITION_BYTES, "Partitions")?).map(|_| {
         let (index, rest) = (
             fields.i32("Partition")?,
@@ -54,16 +57,14 @@ fn read(fields: &mut FieldReader<'_>, is_newest_first: bool) -> Result<Merge, Fi
             fields.bool("HasNext")?,
             fields.i64("NextMs")?,
         );
-        Ok(Partition::resumed(
-            index,
-            rest,
-            end,
-            has_next.then_some(next_ms),
-        ))
+        let mut partition = Partition::resumed(index, rest, end, has_next.then_some(next_ms));
+        partition.is_overtaken = fields.bool("Overtaken")?;
+        Ok(partition)
     });
     Ok(Merge {
         is_newest_first,
         partitions: partitions.collect::<Result<_, FieldError>>()?,
         removals,
+        is_deleted,
     })
 }

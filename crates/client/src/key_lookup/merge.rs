@@ -12,9 +12,6 @@ use super::round::Searched;
 /// Records that wait for their turn are dropped above this size, in bytes, and searched for again when it comes.
 const MAX_WAITING_BYTES: usize = 16 << 20;
 
-/// How often the search of a partition begins again because of compaction. An open transaction can keep the cause for long.
-const MAX_RESTARTS: u8 = 3;
-
 /// The end of a range before the first response has fixed it.
 const OPEN_END: i64 = i64::MAX;
 
@@ -28,9 +25,10 @@ pub(super) struct Partition {
     pub(super) end: i64,
     /// The timestamp of the next record in `rest`, if it was seen before.
     pub(super) next_ms: Option<i64>,
+    /// Whether compaction has passed `end` during the search for the latest record.
+    pub(super) is_overtaken: bool,
     /// The records that wait for their turn, each in its batch.
     waiting: VecDeque<Batch>,
-    restarts: u8,
     /// The reason why it is no longer searched.
     pub(super) failure: Option<String>,
 }
@@ -47,7 +45,7 @@ impl Partition {
             end,
             next_ms,
             waiting: VecDeque::new(),
-            restarts: 0,
+            is_overtaken: false,
             failure: None,
         }
     }
@@ -106,6 +104,8 @@ pub(super) struct Merge {
     /// The unfinished partitions, by index.
     pub(super) partitions: Vec<Partition>,
     pub(super) removals: Removals,
+    /// Whether the last record that was delivered is a tombstone.
+    pub(super) is_deleted: bool,
 }
 
 impl Merge {
@@ -178,15 +178,11 @@ impl Merge {
             return;
         };
         partition.end = partition.end.min(searched.last_stable.max(0));
-        // Compaction removes a record only for a later one. If it has passed the end, that record may lie beyond.
-        if is_newest_first
-            && progress.compacted_before > partition.end
-            && partition.restarts < MAX_RESTARTS
-        {
-            *partition = Partition {
-                restarts: partition.restarts + 1,
-                ..Partition::new(index)
-            };
+        partition.is_overtaken |= is_newest_first && progress.compacted_before > partition.end;
+        let is_absent = progress.rest.is_empty() && searched.batches.is_empty();
+        // Compaction removes a record only for a later one, which may lie beyond the end. An empty range ends this repetition.
+        if is_absent && partition.is_overtaken && partition.rest.start < partition.end {
+            *partition = Partition::resumed(index, partition.end..OPEN_END, OPEN_END, None);
         } else {
             (partition.rest, partition.next_ms) = (progress.rest.clone(), None);
             partition.waiting = searched.batches.into();

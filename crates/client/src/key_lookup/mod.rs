@@ -55,7 +55,7 @@ pub struct KeyQuery {
 pub struct PageLimits {
     /// The number of records.
     pub records: usize,
-    /// No search begins after this time.
+    /// No search begins after this time, once a partition has responded.
     pub time: Duration,
     /// The time after which a partition that keeps failing is given up.
     pub patience: Duration,
@@ -171,6 +171,7 @@ impl KeyLookup {
                     .map(Partition::new)
                     .collect(),
                 removals: Removals::default(),
+                is_deleted: false,
             },
             query,
             is_finished: false,
@@ -229,9 +230,9 @@ impl KeyLookup {
         self.has_met_failure
     }
 
-    /// Whether the last page of the lookup ends with a tombstone.
-    pub fn is_deleted(&self, page: &[Found]) -> bool {
-        self.is_finished && page.last().is_some_and(|it| it.record.value.is_none())
+    /// Whether the lookup is finished, and its last record is a tombstone.
+    pub fn is_deleted(&self) -> bool {
+        self.is_finished && self.merge.is_deleted
     }
 
     /// The offsets that remain. After the last page, these are the offsets of failed partitions; without any, the result is complete.
@@ -273,7 +274,9 @@ impl KeyLookup {
                 Next::Finished => self.is_finished = true,
                 Next::Record(partition, batch) => {
                     page_bytes += batch.bytes().len();
-                    page.push(self.found(partition, batch)?);
+                    let found = self.found(partition, batch)?;
+                    self.merge.is_deleted = found.record.value.is_none();
+                    page.push(found);
                     self.is_finished = !self.query.is_history || self.merge.is_finished();
                 }
                 Next::Search(_)
@@ -286,9 +289,10 @@ impl KeyLookup {
                 Next::Search(ranges) => {
                     let records =
                         ((limits.records - page.len()) / ranges.len()).max(MIN_SEARCH_RECORDS);
-                    self.search(client, &ranges, records, limits.patience)
+                    // A leader that does not respond must not use up each page.
+                    has_searched |= self
+                        .search(client, &ranges, records, limits.patience)
                         .await?;
-                    has_searched = true;
                 }
             }
         }
@@ -313,13 +317,14 @@ impl KeyLookup {
         })
     }
 
+    /// Returns whether a partition has responded.
     async fn search(
         &mut self,
         client: &Client,
         ranges: &[(i32, Range<i64>)],
         records: usize,
         patience: Duration,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let filter = KeyFilter {
             key: self.query.key.clone(),
             is_newest_first: !self.query.is_history,
@@ -332,7 +337,7 @@ impl KeyLookup {
         };
         let began = Instant::now();
         let results = search_once(client, (&self.topic, ranges), (&filter, true), patience).await;
-        let mut is_retried = false;
+        let (mut is_retried, mut has_response) = (false, false);
         for ((index, _), result) in ranges.iter().zip(results) {
             let failure = match result {
                 Ok(Some(searched)) => {
@@ -342,6 +347,7 @@ impl KeyLookup {
                     self.read_bytes += progress.read_bytes.unsigned_abs();
                     self.failing_since.remove(index);
                     self.merge.take(*index, searched);
+                    has_response = true;
                     continue;
                 }
                 Ok(None) => UNSUPPORTED.to_owned(),
@@ -364,7 +370,7 @@ impl KeyLookup {
             sleep(RETRY_PAUSE).await;
             self.refresh(client).await?;
         }
-        Ok(())
+        Ok(has_response)
     }
 
     /// Learns the current leaders. Fails only if the topic no longer exists.

@@ -84,7 +84,9 @@ fn read(topic: &str, slot: PartitionData) -> Result<Option<Searched>> {
     if slot.error_code == ResponseError::OffsetOutOfRange.code() {
         return Ok(None);
     }
-    ClientError::check(slot.error_code, what, None)?;
+    let is_malformed = slot.error_code == ResponseError::InvalidRecord.code();
+    let reason = is_malformed.then_some("a producer has written a batch that cannot be decoded");
+    ClientError::check(slot.error_code, what, reason)?;
     let Some(field) = slot.unknown_tagged_fields.get(&KEY_SEARCH_TAG) else {
         return Ok(None);
     };

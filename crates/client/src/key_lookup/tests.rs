@@ -45,6 +45,7 @@ fn merge_of(partitions: i32, is_newest_first: bool) -> Merge {
         is_newest_first,
         partitions: (0..partitions).map(Partition::new).collect(),
         removals: Removals::default(),
+        is_deleted: false,
     }
 }
 
@@ -115,6 +116,34 @@ fn the_latest_record_is_found_although_compaction_overtakes_the_search() {
     };
     assert_eq!(record, Some(3));
     assert!(merge.removals.by_compaction && !merge.removals.by_deletion);
+}
+
+/// Each response comes after a further write and a compaction of the whole log, and the lookup continues at a cursor.
+#[test]
+fn a_lookup_ends_and_finds_a_rewritten_key_although_compaction_never_rests() {
+    for rewritten_at in [None, Some(2), Some(6)] {
+        let (mut merge, mut log) = (merge_of(1, true), vec![None; 30]);
+        log[0] = rewritten_at.map(|_| 1);
+        let found = (0..50).find_map(|round| match merge.next() {
+            Next::Search(ranges) => {
+                let mut searched = search(&log, &ranges[0].1, true, 4);
+                let is_rewritten = rewritten_at == Some(round);
+                log[0] = log[0].filter(|_| !is_rewritten);
+                log.extend((round < 8).then_some(is_rewritten.then_some(2)));
+                searched.progress.compacted_before = log.len() as i64;
+                merge.take(0, searched);
+                if !matches!(merge.clone().next(), Next::Record(..)) {
+                    merge = cursor::decode(&cursor::encode(&merge, 7), 7, true).unwrap();
+                }
+                None
+            }
+            Next::Record(_, batch) => Some((round, Some(batch.header().max_timestamp))),
+            Next::Finished => Some((round, None)),
+        });
+        let (rounds, timestamp_ms) = found.unwrap();
+        assert_eq!(timestamp_ms, rewritten_at.map(|_| 2));
+        assert!(rounds <= 11, "no offset is searched twice: {rounds}");
+    }
 }
 
 #[test]

@@ -221,3 +221,40 @@ fn a_damaged_batch_is_not_indexed_and_fails_a_search() {
         );
     }
 }
+
+/// After a start, a replica does not know its high watermark yet.
+#[test]
+fn existing_records_are_backlog_although_they_become_stable_later() {
+    let mut fixture = Fixture::new(4_000);
+    fixture.log.lead(0, true).unwrap();
+    (0..200).for_each(|_| fixture.append(&["key"]));
+    let (disk, log) = (std::sync::Arc::new(fixture.disk), &fixture.log);
+    let mut indexer = crate::Indexer::open(disk, INDEX_DIR.into(), log, ([1, 2], 3)).unwrap();
+    log.advance_high_watermark(200).unwrap();
+    assert_eq!(indexer.step(log, Scope::Recent).unwrap().read_bytes, 0);
+    assert!(indexer.step(log, Scope::Backlog).unwrap().read_bytes > 0);
+}
+
+#[test]
+fn a_scan_for_a_recent_record_does_not_read_old_ones() {
+    let mut fixture = Fixture::new(1 << 20);
+    (0..200).for_each(|_| fixture.append(&["other"]));
+    fixture.append(&["wanted"]);
+    fixture
+        .disk
+        .flip_bit(Path::new("/log/00000000000000000000.log"), 8 * 66);
+    let mut query = Query::new("wanted".into());
+    (query.is_newest_first, query.max_records) = (true, 1);
+    let mut search = crate::Search::new(
+        query.into(),
+        (&fixture.log, None),
+        fixture.stable(),
+        usize::MAX,
+    );
+    while search
+        .step(&fixture.disk, &mut super::Local(&fixture.log))
+        .unwrap()
+        != crate::Step::Finished
+    {}
+    assert_eq!(search.matches[0].offset, 200);
+}

@@ -42,9 +42,7 @@ pub(super) fn go_back_and_forth(versions: &Versions) -> Result<()> {
         operator.run(&format!(
             "topic create {topic} --config segment.bytes=1048576 --config dlog.key.index=true"
         ))?;
-        let mut producing = operator.command(&format!(
-            "produce {topic} --key-separator : --batch-bytes 16000"
-        ));
+        let mut producing = operator.command(&format!("produce {topic} --key-separator :"));
         must(producing.stdin(fs::File::open(&input)?))?;
     }
     let stale = retry("the key indexes", || {

@@ -163,6 +163,9 @@ impl PartitionSearch {
         }
         let error = match failure {
             Failure::Refused(error) => return Err(error),
+            Failure::Search(dlog_key_index::Error::Malformed { .. }) => {
+                return Err(ResponseError::InvalidRecord);
+            }
             Failure::Search(dlog_key_index::Error::Log(error)) => error,
             Failure::Search(dlog_key_index::Error::Io(source)) => StorageError::Io {
                 operation: "read",

@@ -5,10 +5,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_client::Client;
 use dlog_client::key_lookup::{IndexState, KeyFilter, Searched, search_once};
+use dlog_client::{Client, FetchAt};
 use dlog_metadata::TopicImage;
 use dlog_metadata::configs::topic::has_key_index;
+use dlog_metadata::schemas_topic;
+use dlog_schemas::{Frame, Part, SchemaName};
+use dlog_storage::record::{Batch, RecordRef};
 use kafka_protocol::ResponseError;
 use serde::Serialize;
 
@@ -16,12 +19,19 @@ use super::decoding::Decoder;
 use super::filter::Matcher;
 use super::lane::{KeyMatches, Order, Piece};
 use super::query::RecordQuery;
+use super::reading::Reading;
 use super::scan::Outcome;
 use super::shown::Uncommitted;
+use super::{MAX_BATCH_BYTES, cursor, unpacking};
 use crate::api::error::{ApiError, Result};
 
 /// The limit of records that a leader returns for a partition. Other filters may reject them.
 const MAX_RECORDS: i32 = 500;
+
+/// The extent of the sample that shows whether keys have a schema. The last offsets may be transaction markers.
+const SAMPLED_PARTITIONS: usize = 4;
+const SAMPLED_OFFSETS: i64 = 8;
+const SAMPLE_BYTES: i32 = 16 << 10;
 
 /// The state of the key index, for a query that could use it.
 #[derive(Serialize)]
@@ -38,6 +48,8 @@ pub(super) struct KeySearches {
     filter: KeyFilter,
     committed_only: bool,
     is_enabled: bool,
+    /// Whether the key also matches the JSON of a decoded key.
+    is_text: bool,
     /// Set when the rest of the request must fetch the records.
     needs_fetches: bool,
     /// The size of each partition that has responded, and of its unindexed part.
@@ -54,7 +66,8 @@ impl KeySearches {
     ) -> Option<Self> {
         let is_enabled = has_key_index(&topic.configs);
         let key = matcher.key().filter(|_| query.order != Order::Live)?;
-        let key = match matcher.exact_key(true) {
+        let hex = matcher.exact_key(true);
+        let key = match hex {
             Some(hex) => hex,
             None if decoder.has_key_schema(is_enabled).await => return None,
             None => key,
@@ -68,6 +81,7 @@ impl KeySearches {
             },
             committed_only: query.committed_only,
             is_enabled,
+            is_text: hex.is_none(),
             needs_fetches: false,
             sizes: BTreeMap::new(),
         })
@@ -83,6 +97,39 @@ impl KeySearches {
             is_enabled: self.is_enabled,
             percent: IndexState::of(self.sizes.values().copied()).and_then(IndexState::percent),
         }
+    }
+
+    /// Falls back to fetches if the newest keys of the first partitions name a schema, which may belong to any subject.
+    pub(super) async fn check_for_schemas(
+        &mut self,
+        reading: &Reading<'_>,
+        ranges: &[cursor::Range],
+    ) -> Result<()> {
+        let has_registry = reading
+            .caller
+            .node()
+            .image()
+            .topic(schemas_topic::NAME)
+            .is_some();
+        if !(self.is_usable() && self.is_text && has_registry) {
+            return Ok(());
+        }
+        let sampled = ranges
+            .iter()
+            .filter(|it| it.len() > 0)
+            .take(SAMPLED_PARTITIONS);
+        let fetches = Vec::from_iter(sampled.map(|it| FetchAt {
+            partition: it.partition,
+            offset: it.from.max(it.to - SAMPLED_OFFSETS),
+            max_bytes: SAMPLE_BYTES,
+        }));
+        let results = reading.fetch(&fetches, false).await;
+        let mut batches = results.into_iter().flatten().flat_map(|it| it.batches);
+        self.needs_fetches = unpacking(&reading.place, move || {
+            batches.any(|it| has_key_with_schema(&it))
+        })
+        .await?;
+        Ok(())
     }
 
     /// Searches these offsets of these partitions.
@@ -108,11 +155,28 @@ impl KeySearches {
                 self.needs_fetches = true;
                 Ok(Outcome::Loading)
             }
+            // A scan skips a malformed batch, and reports it as a gap.
+            Err(error) if error.response_error() == Some(ResponseError::InvalidRecord) => {
+                self.needs_fetches = true;
+                Ok(Outcome::Loading)
+            }
             Err(error) if error.response_error() == forbidden => Err(ApiError::of_read(&error)),
             Err(error) => Ok(Outcome::Unavailable(error.to_string())),
         });
         outcomes.collect()
     }
+}
+
+fn has_key_with_schema(batch: &Batch) -> bool {
+    let names_schema = |record: RecordRef<'_>| {
+        let frame = record
+            .key
+            .and_then(|key| Frame::read(Part::Key, key, record.headers()));
+        frame.is_some_and(|it| it.name != SchemaName::Id(0))
+    };
+    let section = batch.section(MAX_BATCH_BYTES);
+    !batch.header().is_control()
+        && section.is_ok_and(|it| it.refs().map_while(Result::ok).any(names_schema))
 }
 
 fn matches(searched: Searched, committed_only: bool) -> KeyMatches {

@@ -43,7 +43,7 @@ pub(in crate::api) struct KeyLookupRequest {
     cursor: Option<String>,
 }
 
-/// The result, or a page of it. A key has no record if `records` is empty and `is_complete` is set.
+/// The result, or a page of it. A key has no record if no page has one and `is_complete` is set.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(in crate::api) struct KeyLookupResponse {
@@ -52,7 +52,7 @@ pub(in crate::api) struct KeyLookupResponse {
     records: Vec<Box<RawValue>>,
     /// Whether the lookup is finished and has searched all partitions.
     is_complete: bool,
-    /// Whether the last record of the lookup is in this response and is a tombstone.
+    /// Whether the lookup is finished and its last record is a tombstone.
     is_deleted: bool,
     /// Null when the lookup is finished.
     cursor: Option<String>,
@@ -143,7 +143,7 @@ pub(in crate::api) async fn lookup(
     }
     Ok(Json(KeyLookupResponse {
         is_complete: lookup.is_complete(),
-        is_deleted: lookup.is_deleted(&page),
+        is_deleted: lookup.is_deleted(),
         cursor: lookup.cursor(),
         unsearched: lookup.unsearched().into_iter().map(From::from).collect(),
         may_be_trimmed: lookup.removals().by_deletion,

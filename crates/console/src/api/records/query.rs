@@ -146,6 +146,9 @@ pub(in crate::api) async fn query(
         )
         .await;
     cursor.add(found);
+    if let Some(searches) = &mut searches {
+        searches.check_for_schemas(&reading, &cursor.ranges).await?;
+    }
     let later = cursor.postpone_all_but(&first);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
     let scan = Scan::new(query.order, matcher, limit, &cursor.ranges).with_decoder(decoder);

@@ -140,7 +140,11 @@ impl Reading<'_> {
         }
     }
 
-    async fn fetch(&self, fetches: &[FetchAt], committed_only: bool) -> Vec<FetchResult> {
+    pub(super) async fn fetch(
+        &self,
+        fetches: &[FetchAt],
+        committed_only: bool,
+    ) -> Vec<FetchResult> {
         let config = ConsumerConfig {
             max_bytes: ROUND_BYTES as i32,
             committed_only,
