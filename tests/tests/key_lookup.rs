@@ -250,6 +250,11 @@ fn only_the_console_shows_aborted_and_undecided_records() {
     run(&cli, &format!("topic alter t {INDEXED}"));
     wait_for_index(&server);
     assert_eq!(queries(), scanned);
+    assert!(
+        outcome(&cli, "get t other")
+            .2
+            .contains("an open transaction")
+    );
     assert_eq!(
         Vec::from_iter(run(&cli, "get t k --history").lines()),
         expected
@@ -292,6 +297,28 @@ fn a_scan_counts_toward_the_quota_and_the_index_avoids_it_after_a_kill() {
         (status == 429).then(|| assert_eq!(body["quota"], "consumer_byte_rate"))
     })
     .unwrap();
+}
+
+#[test]
+fn a_history_and_the_latest_record_agree_although_timestamps_are_out_of_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path()).unwrap();
+    let cli = Cli::new(server.kafka);
+    run(
+        &cli,
+        "topic create t --partitions 2 --config retention.ms=-1",
+    );
+    let records = [
+        (0, 50, Some("placed")),
+        (0, 10, None),
+        (1, 30, Some("paid")),
+    ];
+    produce(&cli, "t", records.map(|(partition, ms, value)| json!({"key": "k", "value": value, "partition": partition, "timestamp_ms": ms})));
+    assert_eq!(run(&cli, "get t k"), "paid\n");
+    let mut request = json!({"key": "k", "history": true, "limit": 2, "cursor": ""});
+    request["cursor"] = look_up(&server, &request)["cursor"].take();
+    let last = look_up(&server, &request);
+    assert_eq!([&last["is_complete"], &last["is_deleted"]], [true, false]);
 }
 
 #[test]

@@ -2849,7 +2849,7 @@ pub struct GetResponse {
     /// Set if the lookup is finished and has searched all partitions.
     #[prost(bool, tag = "2")]
     pub complete: bool,
-    /// Set if the lookup is finished and its last record is a tombstone.
+    /// Set if the lookup is finished and the latest record is a tombstone.
     #[prost(bool, tag = "3")]
     pub deleted: bool,
     /// Continues the lookup. Empty if it is finished.

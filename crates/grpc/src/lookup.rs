@@ -31,7 +31,7 @@ impl Lookups {
         };
         let records = usize::try_from(request.max_records)
             .map_err(|_| invalid("max_records must not be negative"))?;
-        let limits = PageLimits::for_api(Some(records).filter(|it| *it > 0));
+        let limits = PageLimits::for_api(records);
         let failed = |error| status(&error, About::topic(&request.topic));
 
         self.backend.check_quota(caller, Quota::Fetch)?;
@@ -41,9 +41,7 @@ impl Lookups {
             .await
             .map_err(failed)?;
         let mut lookup = KeyLookup::new(&topic, &request.partitions, query).map_err(failed)?;
-        if !request.cursor.is_empty() {
-            lookup.resume(&request.cursor).map_err(failed)?;
-        }
+        lookup.resume(&request.cursor).map_err(failed)?;
         let page = lookup.next_page(&client, limits).await.map_err(failed)?;
         // After a failure, a response may still be in flight.
         if !lookup.has_met_failure() {

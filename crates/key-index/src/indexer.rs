@@ -306,9 +306,8 @@ impl Indexer {
             .positions
             .end
             .saturating_sub(coverage.positions.start);
-        if self.index.current.is_empty() {
-            self.disk.create_dir_all(&self.dir)?;
-        }
+        // An operator may have deleted it.
+        self.disk.create_dir_all(&self.dir)?;
         let footer = self.footer(coverage);
         let run = run::write(&*self.disk, &self.dir, footer, entries.into_iter().map(Ok))?;
         work.written_bytes = run.file_bytes();

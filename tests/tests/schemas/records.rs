@@ -352,6 +352,13 @@ fn a_key_with_a_schema_is_looked_up_by_its_json() {
         found["records"][0]["value_decoded"]["item"], "tea",
         "{found}"
     );
+    node.registry
+        .register("orders-key", &json!({"schema": r#"["string","null"]"#}));
+    let output = node
+        .cli
+        .output(&["get", "orders", "\"a\"", "--key-schema"])
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("--key-schema orders-key:VERSION"));
     // The index has only the encoded key.
     let filter = json!({"filters": [{"field": "key", "test": "is", "text": "a"}]});
     assert_eq!(node.query("orders", filter.clone()).len(), 1);

@@ -1,9 +1,10 @@
 //! `cargo xtask bench --keys`: key lookups on one node, beside scans and the last message of a subject in NATS JetStream.
 //!
-//! Each record has 200 bytes and its own key, and batches have up to 1 MB. A tenth of the lookups are for keys that do not exist.
+//! Each record has 200 bytes and its own key. A tenth of the lookups are for keys that do not exist.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -125,6 +126,20 @@ impl Node {
         Ok(listed.lines().map(PathBuf::from).collect())
     }
 
+    /// The lookups of a warm-up would touch only a part of a large index.
+    fn load_index_into_page_cache(&self) -> Result<()> {
+        let is_index = |path: &&PathBuf| path.extension().is_some_and(|it| it == "keys");
+        for mut file in self
+            .files()?
+            .iter()
+            .filter(is_index)
+            .filter_map(|it| File::open(it).ok())
+        {
+            io::copy(&mut file, &mut io::sink())?;
+        }
+        Ok(())
+    }
+
     fn evict_from_page_cache(&self) -> Result<()> {
         machine::settle()?;
         for file in self.files()?.iter().filter_map(|it| File::open(it).ok()) {
@@ -201,6 +216,7 @@ pub(super) fn run(
     text += &nats_lookups(root, folder, seconds)?.row("NATS, 1 GB");
     for gb in [1, 10] {
         let node = Node::fill(folder, programs, gb, true)?;
+        node.load_index_into_page_cache()?;
         node.look_up(seconds)?;
         text += &node.look_up(seconds)?.row(&format!("{gb} GB"));
         if gb == 1 {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use clap::Args;
 use dlog_cli_common::connection::{self, EXIT_CODES, NotFound, RemoteArgs, note};
-use dlog_cli_common::registry::Api;
+use dlog_cli_common::registry::{Api, encoded};
 use dlog_cli_common::{render, times};
 use dlog_client::Client;
 use dlog_client::key_lookup::{
@@ -25,7 +25,7 @@ use indicatif::ProgressBar;
 
 use crate::consume::print::Format;
 use crate::consume::writer::{FormatArgs, RecordWriter};
-use crate::produce::encoding::Encoder;
+use crate::produce::encoding::{Encoder, split_version};
 use crate::produce::input::from_hex;
 
 /// The number of records that are printed at a time.
@@ -46,7 +46,7 @@ const EXAMPLES: &str = "Examples:
   dlog get orders 4711 --at -1d --decode
   dlog get devices 00ff10 --hex --json
 
-A key that has no record, or was deleted, results in exit code 3. If a partition was not searched, the exit code is 1.";
+The exit code is 3 if the key has no record or, without --history, was deleted. If a partition was not searched, the exit code is 1.";
 
 /// Options of `dlog get`.
 #[derive(Args, Debug)]
@@ -59,7 +59,7 @@ pub struct GetArgs {
     /// The key, exactly as it was produced. Put -- before a key that begins with a hyphen and is not a number.
     #[arg(required_unless_present = "key_file", allow_negative_numbers = true)]
     key: Option<OsString>,
-    /// Read the key from this file, including any final line break.
+    /// Read the key from this file, or from standard input with -. A final line break is part of the key.
     #[arg(long, value_name = "FILE", conflicts_with = "key", value_parser = dlog_cli_common::paths::parser())]
     key_file: Option<PathBuf>,
     /// The key is given as hexadecimal digits.
@@ -95,6 +95,11 @@ fn time_ms(text: &str) -> Result<i64, String> {
 impl GetArgs {
     async fn key(&self, client: &Client) -> Result<Bytes> {
         let given = match &self.key_file {
+            Some(path) if path.as_os_str() == "-" => {
+                let mut key = Vec::new();
+                io::stdin().read_to_end(&mut key)?;
+                key
+            }
             Some(path) => {
                 std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?
             }
@@ -105,18 +110,45 @@ impl GetArgs {
                 .clone()
                 .unwrap_or_else(|| format!("{}-key", self.topic));
             let api = Api::of(client.clone());
+            let (subject, version) = split_version(&chosen);
+            if version == "latest" && has_several_versions(&api, subject).await {
+                note(&format!(
+                    "keys that were written with earlier versions have other bytes; to find them, use --key-schema {subject}:VERSION"
+                ));
+            }
             let encoder =
                 Encoder::load(&api, (&self.topic, "key"), chosen, self.key_message.clone()).await?;
             encoder.encode(&given)?
         } else if self.hex {
-            let digits = given.trim_ascii();
-            from_hex(digits.strip_prefix(b"0x").unwrap_or(digits))
+            let digits = Vec::from_iter(given.into_iter().filter(|it| !it.is_ascii_whitespace()));
+            from_hex(digits.strip_prefix(b"0x").unwrap_or(&digits))
                 .context("the key is not hexadecimal")?
         } else {
             given
         };
         Ok(key.into())
     }
+
+    /// The message for a key without records.
+    fn not_found(&self, has_open_transaction: bool) -> String {
+        let mut text = format!("{} has no record with this key", self.topic);
+        if !self.partitions.is_empty() {
+            text += " in the chosen partitions";
+        }
+        text.extend(self.at.map(|at| format!(" up to {}", times::shown(at))));
+        if has_open_transaction {
+            text += "; an open transaction hides the newest records";
+        }
+        text
+    }
+}
+
+/// `false` if the registry does not say; loading the schema then reports the cause.
+async fn has_several_versions(api: &Api, subject: &str) -> bool {
+    let versions = api
+        .get(&format!("/subjects/{}/versions", encoded(subject)))
+        .await;
+    versions.is_ok_and(|it| it.as_array().is_some_and(|all| all.len() > 1))
 }
 
 /// Runs `dlog get`.
@@ -145,23 +177,15 @@ pub fn run(arguments: GetArgs) -> Result<ExitCode> {
             partition, record, ..
         }) = last
         else {
-            let time = arguments
-                .at
-                .map(|it| format!(" up to {}", times::shown(it)));
-            bail!(NotFound(format!(
-                "{} has no record with this key{}",
-                arguments.topic,
-                time.unwrap_or_default()
-            )));
+            bail!(NotFound(arguments.not_found(lookup.has_open_transaction())));
         };
-        if record.value.is_none() && lookup.is_finished() {
+        if lookup.is_deleted() && arguments.history {
+            note("the key is deleted: its latest record is a tombstone");
+        } else if lookup.is_deleted() {
             let (time, offset) = (times::shown(record.timestamp_ms), record.offset);
-            let text =
-                format!("the key was deleted at {time} (partition {partition}, offset {offset})");
-            if !arguments.history {
-                bail!(NotFound(text));
-            }
-            note(&text);
+            bail!(NotFound(format!(
+                "the key was deleted at {time} (partition {partition}, offset {offset})"
+            )));
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dlog_protocol::{FieldError, FieldReader, FieldWriter};
 
-use super::merge::{Merge, Partition, Removals};
+use super::merge::{Delivered, Merge, Partition, Removals};
 
 /// The least size of a partition, in bytes.
-const PARTITION_BYTES: usize = 38;
+const PARTITION_BYTES: usize = 39;
 
 /// `query` is a checksum of the topic and the query.
 pub(super) fn encode(merge: &Merge, query: u32) -> String {
@@ -15,7 +15,7 @@ pub(super) fn encode(merge: &Merge, query: u32) -> String {
     fields.raw(&query.to_be_bytes());
     fields.bool(merge.removals.by_deletion);
     fields.bool(merge.removals.by_compaction);
-    fields.bool(merge.is_deleted);
+    write_delivered(&mut fields, merge.latest);
     fields.count(Some(merge.partitions.len()), "Partitions");
     for partition in merge.undelivered() {
         fields.i32(partition.index);
@@ -25,6 +25,7 @@ pub(super) fn encode(merge: &Merge, query: u32) -> String {
         fields.bool(partition.next_ms.is_some());
         fields.i64(partition.next_ms.unwrap_or(0));
         fields.bool(partition.is_overtaken);
+        write_delivered(&mut fields, partition.last);
     }
     // This fails only for a count of 2^31.
     URL_SAFE_NO_PAD.encode(fields.finish().unwrap_or_default())
@@ -46,7 +47,7 @@ fn read(fields: &mut FieldReader<'_>, is_newest_first: bool) -> Result<Merge, Fi
         by_deletion: fields.bool("Deleted")?,
         by_compaction: fields.bool("Compacted")?,
     };
-    let is_deleted = fields.bool("Tombstone")?;
+    let latest = read_delivered(fields)?;
     let partitions = (0..fields.count(PARTITION_BYTES, "Partitions")?).map(|_| {
         let (index, rest) = (
             fields.i32("Partition")?,
@@ -59,12 +60,33 @@ fn read(fields: &mut FieldReader<'_>, is_newest_first: bool) -> Result<Merge, Fi
         );
         let mut partition = Partition::resumed(index, rest, end, has_next.then_some(next_ms));
         partition.is_overtaken = fields.bool("Overtaken")?;
+        partition.last = read_delivered(fields)?;
         Ok(partition)
     });
     Ok(Merge {
         is_newest_first,
         partitions: partitions.collect::<Result<_, FieldError>>()?,
         removals,
-        is_deleted,
+        latest,
     })
+}
+
+fn write_delivered(fields: &mut FieldWriter, record: Option<Delivered>) {
+    fields.bool(record.is_some());
+    if let Some(record) = record {
+        fields.i64(record.timestamp_ms);
+        fields.i32(record.partition);
+        fields.bool(record.is_tombstone);
+    }
+}
+
+fn read_delivered(fields: &mut FieldReader<'_>) -> Result<Option<Delivered>, FieldError> {
+    if !fields.bool("HasRecord")? {
+        return Ok(None);
+    }
+    Ok(Some(Delivered {
+        timestamp_ms: fields.i64("TimestampMs")?,
+        partition: fields.i32("Partition")?,
+        is_tombstone: fields.bool("Tombstone")?,
+    }))
 }

@@ -15,6 +15,14 @@ const MAX_WAITING_BYTES: usize = 16 << 20;
 /// The end of a range before the first response has fixed it.
 const OPEN_END: i64 = i64::MAX;
 
+/// A record that was delivered. The greater of two from different partitions is the later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Delivered {
+    pub(super) timestamp_ms: i64,
+    pub(super) partition: i32,
+    pub(super) is_tombstone: bool,
+}
+
 /// One partition of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
@@ -27,6 +35,8 @@ pub(super) struct Partition {
     pub(super) next_ms: Option<i64>,
     /// Whether compaction has passed `end` during the search for the latest record.
     pub(super) is_overtaken: bool,
+    /// Its last record that was delivered.
+    pub(super) last: Option<Delivered>,
     /// The records that wait for their turn, each in its batch.
     waiting: VecDeque<Batch>,
     /// The reason why it is no longer searched.
@@ -46,6 +56,7 @@ impl Partition {
             next_ms,
             waiting: VecDeque::new(),
             is_overtaken: false,
+            last: None,
             failure: None,
         }
     }
@@ -104,8 +115,8 @@ pub(super) struct Merge {
     /// The unfinished partitions, by index.
     pub(super) partitions: Vec<Partition>,
     pub(super) removals: Removals,
-    /// Whether the last record that was delivered is a tombstone.
-    pub(super) is_deleted: bool,
+    /// The latest of the last records of the finished partitions.
+    pub(super) latest: Option<Delivered>,
 }
 
 impl Merge {
@@ -120,7 +131,8 @@ impl Merge {
     }
 
     pub(super) fn next(&mut self) -> Next {
-        self.partitions.retain(|it| !it.is_finished());
+        let finished = self.partitions.extract_if(.., |it| it.is_finished());
+        self.latest = finished.map(|it| it.last).fold(self.latest, Option::max);
         let active = || {
             self.partitions
                 .iter()
@@ -140,6 +152,21 @@ impl Merge {
             Some(batch) => Next::Record(first.index, batch),
             None => Next::Search(vec![(first.index, first.rest.clone())]),
         }
+    }
+
+    /// Notes the record that [`Self::next`] has returned.
+    pub(super) fn note_delivered(&mut self, record: Delivered) {
+        if let Some(at) = self.find(record.partition) {
+            self.partitions[at].last = Some(record);
+        }
+    }
+
+    /// Whether the latest record so far is a tombstone. If timestamps are out of order, a history may end with another record.
+    pub(super) fn is_deleted(&self) -> bool {
+        let lasts = self.partitions.iter().map(|it| it.last);
+        lasts
+            .fold(self.latest, Option::max)
+            .is_some_and(|it| it.is_tombstone)
     }
 
     /// Whether no partition can deliver a further record.

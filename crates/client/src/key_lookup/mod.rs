@@ -25,7 +25,7 @@ use uuid::Uuid;
 use crate::cluster::{Client, TopicInfo};
 use crate::error::{ClientError, Result};
 pub use merge::Removals;
-use merge::{Merge, Next, Partition};
+use merge::{Delivered, Merge, Next, Partition};
 pub use round::{SearchResult, Searched, search_once};
 
 /// A page ends after the record that exceeds this size, in bytes.
@@ -63,14 +63,15 @@ pub struct PageLimits {
 
 impl PageLimits {
     /// The most records in a response of the gRPC or REST API.
-    pub const MAX_API_RECORDS: usize = 1000;
+    const MAX_API_RECORDS: usize = 1000;
 
-    /// The limits of a response of the gRPC or REST API.
-    pub fn for_api(records: Option<usize>) -> Self {
+    /// The limits of a response of the gRPC or REST API. 0 stands for the most records.
+    pub fn for_api(records: usize) -> Self {
         Self {
-            records: records.map_or(Self::MAX_API_RECORDS, |it| {
-                it.clamp(1, Self::MAX_API_RECORDS)
-            }),
+            records: match records {
+                0 => Self::MAX_API_RECORDS,
+                _ => records.min(Self::MAX_API_RECORDS),
+            },
             time: Duration::from_secs(5),
             patience: Duration::from_secs(3),
         }
@@ -147,6 +148,7 @@ pub struct KeyLookup {
     merge: Merge,
     is_finished: bool,
     has_met_failure: bool,
+    has_open_transaction: bool,
     /// The time at which the searches of a partition began to fail.
     failing_since: BTreeMap<i32, Instant>,
     /// The size of each partition that has responded, and of its unindexed part.
@@ -171,22 +173,26 @@ impl KeyLookup {
                     .map(Partition::new)
                     .collect(),
                 removals: Removals::default(),
-                is_deleted: false,
+                latest: None,
             },
             query,
             is_finished: false,
             has_met_failure: false,
+            has_open_transaction: false,
             failing_since: BTreeMap::new(),
             sizes: BTreeMap::new(),
             read_bytes: 0,
         })
     }
 
-    /// Continues at the [cursor](Self::cursor) of an earlier lookup, and tries its failed partitions again.
+    /// Continues at the [cursor](Self::cursor) of an earlier lookup, and tries its failed partitions again. An empty one is ignored.
     ///
     /// # Errors
     /// [`ClientError::Usage`] if the cursor belongs to another query or topic.
     pub fn resume(&mut self, cursor: &str) -> Result<()> {
+        if cursor.is_empty() {
+            return Ok(());
+        }
         let merge = cursor::decode(cursor, self.checksum(), self.merge.is_newest_first);
         let is_valid = |merge: &Merge| {
             merge
@@ -230,9 +236,14 @@ impl KeyLookup {
         self.has_met_failure
     }
 
-    /// Whether the lookup is finished, and its last record is a tombstone.
+    /// Whether an open transaction has hidden the end of a partition.
+    pub fn has_open_transaction(&self) -> bool {
+        self.has_open_transaction
+    }
+
+    /// Whether the lookup is finished, and the latest record is a tombstone.
     pub fn is_deleted(&self) -> bool {
-        self.is_finished && self.merge.is_deleted
+        self.is_finished && self.merge.is_deleted()
     }
 
     /// The offsets that remain. After the last page, these are the offsets of failed partitions; without any, the result is complete.
@@ -275,7 +286,11 @@ impl KeyLookup {
                 Next::Record(partition, batch) => {
                     page_bytes += batch.bytes().len();
                     let found = self.found(partition, batch)?;
-                    self.merge.is_deleted = found.record.value.is_none();
+                    self.merge.note_delivered(Delivered {
+                        timestamp_ms: found.record.timestamp_ms,
+                        partition,
+                        is_tombstone: found.record.value.is_none(),
+                    });
                     page.push(found);
                     self.is_finished = !self.query.is_history || self.merge.is_finished();
                 }
@@ -346,6 +361,7 @@ impl KeyLookup {
                         .insert(*index, (progress.log_bytes, progress.unindexed_bytes));
                     self.read_bytes += progress.read_bytes.unsigned_abs();
                     self.failing_since.remove(index);
+                    self.has_open_transaction |= searched.last_stable < searched.high_watermark;
                     self.merge.take(*index, searched);
                     has_response = true;
                     continue;

@@ -45,7 +45,7 @@ fn merge_of(partitions: i32, is_newest_first: bool) -> Merge {
         is_newest_first,
         partitions: (0..partitions).map(Partition::new).collect(),
         removals: Removals::default(),
-        is_deleted: false,
+        latest: None,
     }
 }
 

@@ -258,3 +258,13 @@ fn a_scan_for_a_recent_record_does_not_read_old_ones() {
     {}
     assert_eq!(search.matches[0].offset, 200);
 }
+
+#[test]
+fn indexing_continues_after_its_directory_was_deleted() {
+    let mut fixture = haystack(4_000);
+    fixture.disk.remove_dir_all(Path::new(INDEX_DIR)).unwrap();
+    (0..100).for_each(|_| fixture.append(&["other"]));
+    fixture.index_all();
+    assert!(!fixture.files().is_empty());
+    fixture.check(b"wanted");
+}

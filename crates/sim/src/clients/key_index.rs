@@ -46,9 +46,7 @@ pub async fn look_up(shared: Arc<Shared>, topic: &'static str, key: Bytes) -> [V
         let mut lookup = KeyLookup::new(&client.refresh(topic, false).await?, &[], query)?;
         let mut records = Vec::new();
         while !lookup.is_finished() {
-            let page = lookup
-                .next_page(&client, PageLimits::for_api(Some(2)))
-                .await?;
+            let page = lookup.next_page(&client, PageLimits::for_api(2)).await?;
             records.extend(page.into_iter().map(|it| it.record));
         }
         let incomplete = || ClientError::Incomplete {

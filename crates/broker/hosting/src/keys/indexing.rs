@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dlog_broker_node::partitions::{Partition, PartitionKey, directories};
 use dlog_env::task::BoxFuture;
-use dlog_key_index::{Indexer, Scope, Work};
+use dlog_key_index::{Index, Indexer, Scope, Work};
 use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::broker::KeyIndexValues;
 use dlog_metadata::configs::topic::has_key_index;
@@ -224,7 +224,17 @@ impl Replicas {
                 replica.publish(&self.state, key);
                 self.open.insert(key, replica);
             }
-            Err(error) => self.record_failure(&partition, &error),
+            Err(error) => {
+                let mut missing = Index::default();
+                missing.unindexed_bytes = log.size_bytes();
+                let published = (Arc::downgrade(&partition), Arc::new(missing));
+                self.state
+                    .key_indexes
+                    .published
+                    .write()
+                    .insert(key, published);
+                self.record_failure(&partition, &error);
+            }
         }
     }
 

@@ -38,7 +38,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: GetArgs) -> Result<Repor
         let sent = Instant::now();
         let mut lookup = KeyLookup::new(&topic, &[], query)?;
         while !lookup.is_finished() {
-            for found in lookup.next_page(&client, PageLimits::for_api(None)).await? {
+            for found in lookup.next_page(&client, PageLimits::for_api(1)).await? {
                 records += 1;
                 bytes += found.record.value.map_or(0, |it| it.len() as u64);
             }

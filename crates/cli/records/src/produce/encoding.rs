@@ -127,7 +127,7 @@ impl Encoder {
 }
 
 /// The subjects of other contexts have colons too.
-fn split_version(chosen: &str) -> (&str, &str) {
+pub(crate) fn split_version(chosen: &str) -> (&str, &str) {
     let is_version = |text: &str| text == "latest" || text.parse::<u32>().is_ok();
     let split = chosen
         .rsplit_once(':')

@@ -38,7 +38,7 @@ pub(in crate::api) struct KeyLookupRequest {
     decode: bool,
     /// Implies `decode`.
     schemas: Option<PastedSchemas>,
-    /// Number of records in a page of the history, from 1 to 1,000.
+    /// Number of records in a page of the history. The default and the limit is 1,000.
     limit: Option<usize>,
     cursor: Option<String>,
 }
@@ -52,7 +52,7 @@ pub(in crate::api) struct KeyLookupResponse {
     records: Vec<Box<RawValue>>,
     /// Whether the lookup is finished and has searched all partitions.
     is_complete: bool,
-    /// Whether the lookup is finished and its last record is a tombstone.
+    /// Whether the lookup is finished and the latest record is a tombstone.
     is_deleted: bool,
     /// Null when the lookup is finished.
     cursor: Option<String>,
@@ -135,7 +135,7 @@ pub(in crate::api) async fn lookup(
     if let Some(cursor) = &request.cursor {
         lookup.resume(cursor).map_err(failed)?;
     }
-    let limits = PageLimits::for_api(request.limit);
+    let limits = PageLimits::for_api(request.limit.unwrap_or(0));
     let page = lookup.next_page(&client, limits).await.map_err(failed)?;
     // After a failure, a response may still be in flight.
     if !lookup.has_met_failure() {
