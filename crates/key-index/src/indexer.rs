@@ -63,7 +63,7 @@ impl LogState {
     }
 }
 
-/// See the [module](self). It owns the files in its directory.
+/// Maintains the index of one log. It owns the files in its directory.
 #[derive(Debug)]
 pub struct Indexer {
     disk: Arc<dyn Disk>,

@@ -65,7 +65,7 @@ struct Window {
     matches: Matches,
 }
 
-/// See the [module](self).
+/// A search for a key in a range of one log, in small steps.
 #[derive(Debug)]
 pub struct Search {
     query: Arc<Query>,
