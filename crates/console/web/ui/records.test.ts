@@ -149,10 +149,10 @@ test("a slow search for a key offers an index, and then uses it", async () => {
   const page = await open(url("#/topics/parcels/records"));
   // The scan seems endless until the index exists.
   await page.route(/records\/query$/, async (route) => {
-    const request = { ...route.request().postDataJSON(), cursor: undefined };
-    const json = await api<RecordAnswer>(cluster.node(1), "topics/parcels/records/query", request);
+    const response = await route.fetch({ postData: { ...route.request().postDataJSON(), cursor: undefined } });
+    const json: RecordAnswer = await response.json();
     const isScan = json.key_index?.is_enabled === false;
-    await route.fulfill({ json: isScan ? { ...json, records: [], cursor: "more" } : json });
+    await route.fulfill({ response, json: isScan ? { ...json, records: [], cursor: "more" } : json });
   });
   await go(page, "#/topics/parcels/records?key=p-1");
   await button(page, "Add a key index…").click();
@@ -160,6 +160,7 @@ test("a slow search for a key offers an index, and then uses it", async () => {
   await button(page, "Add the index").click();
   await shows(page, "The key index of parcels is being built.");
   await shows(rows(page, "Records"), "sent");
+  await page.unrouteAll({ behavior: "wait" });
 });
 
 test("a search finds the escapes of Python's JSON, and can ignore case", async () => {
