@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
 use crate::common::nodes::Nodes;
-use crate::common::{Client, batch, now_ms, start, text, topic_name, until};
+use crate::common::{Client, batch, now_ms, start, text, topic_name};
 
 /// The text of `/metrics`.
 fn shown(metrics: &Metrics) -> String {
@@ -174,13 +174,17 @@ async fn the_lag_of_a_group_comes_from_the_leaders() {
         (0, None)
     );
 
-    // A request is counted after its reply is sent.
+    // A request is counted after its reply is sent. It does not wait for replicas if both followers sync before the leader.
     let nobody_waited = "dlog_request_wait_seconds_count{api=\"Produce\",cause=\"replicas\"} 0";
-    until("waits for replicas to be counted", || {
-        leaders.iter().all(|at| {
-            let text = shown(&nodes.node(*at).broker.state().metrics);
-            !text.contains(nobody_waited)
-        })
-    })
-    .await;
+    let producing = async {
+        for partition in 0..3 {
+            let at = leader(partition);
+            let mut client = nodes.client(at).await;
+            while shown(&nodes.node(at).broker.state().metrics).contains(nobody_waited) {
+                client.produce("t", partition, batch(&["c"])).await;
+            }
+        }
+    };
+    let counted = tokio::time::timeout(crate::common::TEST_TIMEOUT, producing);
+    counted.await.expect("waits for replicas are counted");
 }
