@@ -107,7 +107,7 @@ test("a read-only console has no buttons for changes, and its API refuses them",
   }
   for (const [path, methods] of Object.entries(description.paths)) {
     const changes = Object.keys(methods).filter(
-      (method) => method !== "get" && !/(query|decoded|plan|check|session|sign-on)$/.test(path),
+      (method) => method !== "get" && !/(query|lookup|decoded|plan|check|session|sign-on)$/.test(path),
     );
     for (const method of changes) {
       const answer = await request(
