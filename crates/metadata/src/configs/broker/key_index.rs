@@ -14,7 +14,7 @@ settings! {
     #[doc(hidden)]
     pub struct KeyIndexValues = setting, Upkeep;
 
-    /// Maximum rate at which each node reads existing records to index their keys.
+    /// Maximum rate, in bytes per second, at which each node reads existing records to index their keys.
     dlog_key_index_bytes_per_second: u64 = ("dlog.key.index.bytes.per.second", Some("67108864"), AtLeast(65536), ClusterWide);
 }
 
