@@ -47,7 +47,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 /// The releases with samples, oldest first.
-const RELEASES: [&str; 4] = ["7db9643", "84e6af41", "1ab28e9f", "a9d0fbaf"];
+const RELEASES: [&str; 5] = ["7db9643", "84e6af41", "1ab28e9f", "a9d0fbaf", "e5d09b35"];
 
 /// The folder with what was added since the last release.
 const NEWER: &str = "newer";
