@@ -609,3 +609,18 @@ tests:
               summary: 1 damaged partition(s) on a are not repaired
               runbook: docs/ALERTS.md#dlogdamagenotrepaired
       - { eval_time: 25m, alertname: DlogDamageNotRepaired }
+
+  - interval: 1m
+    input_series:
+      - series: dlog_clock_error_seconds{job="dlog", instance="a"}
+        values: 0 -90x5 0x5
+    alert_rule_test:
+      - { eval_time: 1m, alertname: DlogClockWrong }
+      - eval_time: 4m
+        alertname: DlogClockWrong
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: The clock of a is off by -1m 30s
+              runbook: docs/ALERTS.md#dlogclockwrong
+      - { eval_time: 9m, alertname: DlogClockWrong }

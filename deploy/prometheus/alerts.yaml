@@ -60,6 +60,14 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open-file limit"
           runbook: docs/ALERTS.md#dlogopenfiles
 
+      - alert: DlogClockWrong
+        expr: dlog_clock_error_seconds != 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
+          runbook: docs/ALERTS.md#dlogclockwrong
+
   - name: dlog-partitions
     rules:
       - alert: DlogNoLeader

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_broker_cluster::{bracketed, removal, supervisor};
+use dlog_broker_cluster::{bracketed, removal, supervisor, watchdog};
 use dlog_broker_context::access::{PortClients, tokens};
 use dlog_broker_context::connection::from_here;
 use dlog_broker_context::{BrokerState, served};
@@ -326,6 +326,7 @@ impl Broker {
         if let Some(renewal) = entered.renewal() {
             tasks.spawn(boxed(renewal.run(stop.clone())));
         }
+        watchdog::until_clocks_are_compared(&entered.cluster).await;
         let runtime = Handle::current();
         let (entered, (state, background)) = startup::blocking(&env, move || {
             let opened = startup::open(&entered, runtime)?;

@@ -1,5 +1,7 @@
 //! The clock of the machine jumps ahead by 30 days: nothing is deleted by the new time until it is accepted, not even by a server
 //! that was started meanwhile. Records that expire by the time before the jump are deleted as always.
+//!
+//! In a cluster, the other nodes outvote a wrong clock for as long as it lasts.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 use crate::common;
@@ -8,8 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use common::{Client, batch, builder, config, now_ms, text, topic_name, until};
+use common::nodes::Nodes;
+use common::{Client, Server, batch, builder, config, now_ms, text, topic_name, until};
 use dlog_broker::Broker;
+use dlog_broker_monitoring::offline::full_status;
 use dlog_env::Env;
 use dlog_storage::Log;
 use dlog_storage::record::BatchBuilder;
@@ -182,4 +186,153 @@ async fn a_jump_deletes_nothing_before_it_is_accepted() {
     compact(&broker, &mut client).await;
     assert!(!has_tombstone(&broker));
     broker.shutdown().await.unwrap();
+}
+
+/// Settings with which a node that believes its clock deletes at once.
+const EAGER: &[(&str, &str)] = &[("log.retention.check.interval.ms", "1"), (DELAY, "0")];
+
+fn env_ahead(ahead_ms: i64) -> Env {
+    Env {
+        clock: Arc::new(move || now_ms() + ahead_ms),
+        ..Env::real()
+    }
+}
+
+/// A cluster of this size with correct clocks.
+async fn cluster(count: usize) -> Nodes {
+    let mut nodes = Nodes::start_with(Env::real(), EAGER).await;
+    for _ in 1..count {
+        nodes.grow().await;
+    }
+    nodes
+}
+
+/// Writes a record with the correct time to the leader, and returns the timestamp that it has stored.
+async fn write(nodes: &Nodes, at: usize, topic: &str) -> i64 {
+    let produced = nodes
+        .client(at)
+        .await
+        .produce(topic, 0, batch(&["a"]))
+        .await;
+    assert_eq!(produced.error, 0, "{topic}");
+    let log = nodes.log(at, topic).unwrap();
+    log.read(0).unwrap().last().unwrap().unwrap().timestamp_ms
+}
+
+/// Waits until the node at this position has applied retention to its partitions, which shows that a size limit never waits.
+async fn until_retention_has_run(nodes: &Nodes, at: usize, topic: &str) {
+    let limits = [("retention.bytes", "1"), ("segment.bytes", "1048576")];
+    nodes.create_on(topic, &[at], &limits).await;
+    let (mut client, value) = (nodes.client(at).await, "x".repeat(700_000));
+    let log = nodes.log(at, topic).unwrap();
+    client.produce(topic, 0, batch(&[&value])).await;
+    // The second deletion is in a run that began after this call.
+    for start in 1..=2 {
+        assert_eq!(client.produce(topic, 0, batch(&[&value])).await.error, 0);
+        until("retention by size", || log.log_start_offset() == start).await;
+    }
+}
+
+/// Waits until the status of each node names the node at this position, and only that.
+async fn until_named(nodes: &Nodes, at: usize, how: &str) {
+    let expected = format!("The clock of node {} is 30 days {how}", nodes.id(at));
+    for node in nodes.nodes.iter().flatten() {
+        let state = node.broker.state();
+        until("the wrong clock", || {
+            !state.cluster.clock.wrong_clocks().is_empty()
+        })
+        .await;
+        let named = full_status(state).await.offline.wrong_clocks;
+        assert!(
+            matches!(&named[..], [one] if one.starts_with(&expected)),
+            "{named:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_wrong_clock_uses_the_time_of_the_majority() {
+    let mut nodes = cluster(3).await;
+    let rounds = [
+        (true, 30 * DAY_MS, "ahead"),
+        (false, -30 * DAY_MS, "behind"),
+    ];
+    for (has_new_disk, ahead_ms, name) in rounds {
+        nodes.create_on(name, &[2, 0, 1], &[]).await;
+        write(&nodes, 2, name).await;
+        let (id, old_dir) = (nodes.id(2), nodes.kill(2));
+        let dir = if has_new_disk {
+            tempfile::tempdir().unwrap()
+        } else {
+            old_dir
+        };
+        let mut config = nodes.config(2, dir.path());
+        config.set("node.id", id);
+        nodes.nodes[2] = Some(Server::launch(env_ahead(ahead_ms), config, dir).await);
+
+        let stamped = format!("{name}-stamped");
+        let settings = [("message.timestamp.type", "LogAppendTime")];
+        nodes.create_on(&stamped, &[2], &settings).await;
+        assert!(write(&nodes, 2, &stamped).await.abs_diff(now_ms()) < 60_000);
+        let bounded = format!("{name}-bounded");
+        let settings = [("message.timestamp.before.max.ms", "3600000")];
+        nodes.create_on(&bounded, &[2], &settings).await;
+        write(&nodes, 2, &bounded).await;
+
+        let is_copied = || {
+            nodes
+                .log(2, name)
+                .is_some_and(|log| log.high_watermark() == 1)
+        };
+        until("the replica", is_copied).await;
+        until_retention_has_run(&nodes, 2, &format!("{name}-limited")).await;
+        assert_eq!(nodes.log(2, &bounded).unwrap().log_start_offset(), 0);
+        assert!((0..3).all(|at| nodes.log(at, name).unwrap().log_start_offset() == 0));
+        nodes
+            .client(2)
+            .await
+            .alter(2, &bounded, "retention.ms", "1")
+            .await;
+        let log = nodes.log(2, &bounded).unwrap();
+        until("normal expiry", || log.log_start_offset() == 1).await;
+        until_named(&nodes, 2, name).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_node_with_a_wrong_clock_deletes_by_size_but_not_by_age() {
+    let mut nodes = cluster(1).await;
+    nodes.grow_in(env_ahead(30 * DAY_MS)).await;
+    let settings = [
+        ("message.timestamp.type", "LogAppendTime"),
+        ("retention.ms", "60000"),
+    ];
+    nodes.create_on("records", &[1], &settings).await;
+    assert!(write(&nodes, 1, "records").await.abs_diff(now_ms()) < 60_000);
+    nodes
+        .client(1)
+        .await
+        .alter(2, "records", "retention.ms", "1")
+        .await;
+    until_retention_has_run(&nodes, 1, "limited").await;
+    until_named(&nodes, 1, "ahead").await;
+    let log = nodes.log(1, "records").unwrap();
+    assert_eq!(log.log_start_offset(), 0);
+
+    nodes.grow().await;
+    until("a majority", || log.log_start_offset() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_with_a_fast_clock_takes_the_time_of_the_first_majority_at_once() {
+    let mut nodes = Nodes::start_in(env_ahead(30 * DAY_MS)).await;
+    nodes.grow().await;
+    nodes.grow().await;
+    let state = nodes.node(0).broker.state();
+    until("the correct time", || {
+        let time = state.time();
+        let times_ms = [state.now_ms(), time.wall_ms, time.expiry_ms];
+        times_ms.iter().all(|ms| ms.abs_diff(now_ms()) < 60_000)
+    })
+    .await;
 }

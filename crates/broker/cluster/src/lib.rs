@@ -72,6 +72,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dlog_broker_node::cluster_clock::ClusterClock;
 use dlog_broker_node::identity::Identity;
 use dlog_broker_node::settings::Settings;
 use dlog_client::{ClientError, Connection};
@@ -141,6 +142,8 @@ pub struct Cluster {
     pub(crate) majority: Majority,
     /// The sizes for plans of moves, and the moves that wait for room.
     pub room: disk_budget::RoomState,
+    /// The time that a majority of the nodes confirms. The watchdog keeps it current.
+    pub clock: Arc<ClusterClock>,
     /// The condition of all nodes.
     pub watchdog: watchdog::Watchdog,
     /// Sends the clients away while this node cannot serve them.
@@ -171,6 +174,11 @@ impl Cluster {
         relocations: Arc<Relocations>,
         seeds: Vec<String>,
     ) -> Arc<Self> {
+        let clock = ClusterClock::new(
+            identity.node_id,
+            process.clock.clone(),
+            process.threads.clone(),
+        );
         Arc::new(Self {
             controller,
             settings: Arc::new(settings),
@@ -185,6 +193,7 @@ impl Cluster {
             serves: AtomicBool::new(false),
             majority: Majority::default(),
             room: Default::default(),
+            clock: Arc::new(clock),
             watchdog: watchdog::Watchdog::new(process.threads.clone()),
             gate: Arc::default(),
             fencings: Default::default(),

@@ -7,7 +7,7 @@ use dlog_broker_cluster::{Cluster, IsrProposal};
 use dlog_broker_node::NodeState;
 use dlog_broker_node::config::BrokerConfig;
 use dlog_broker_node::disk_space::DiskGuard;
-use dlog_broker_node::expiry_clock::{ExpiryClock, Reading};
+use dlog_broker_node::expiry_clock::ExpiryClock;
 use dlog_broker_node::metrics::Metrics;
 use dlog_broker_node::partitions::{
     FlushedPartitions, HostedTopic, Opener, Partition, PartitionAlerts, Partitions, TopicRef,
@@ -96,16 +96,17 @@ impl HostState {
         upkeep: mpsc::Sender<UpkeepWork>,
         (flushed, journal): (FlushedPartitions, Arc<Journal>),
     ) -> (Arc<Self>, AlertReceivers) {
-        let started = Reading {
-            wall_ms: (env.clock)(),
-            monotonic_ms: 0,
+        let clock = cluster.clock.clone();
+        let env = LogEnv {
+            clock: Arc::new(move || clock.read().now_ms),
+            ..env
         };
         let node = Arc::new(NodeState {
             current_settings: cluster.settings.clone(),
             identity: cluster.identity.clone(),
             random: cluster.random.clone(),
             started: Instant::now(),
-            expiry_clock: ExpiryClock::open(&*env.disk, &config.data_dir, started),
+            expiry_clock: ExpiryClock::open(&*env.disk, &config.data_dir, cluster.clock.clone()),
             runtime,
             guard: DiskGuard::default(),
             metrics,

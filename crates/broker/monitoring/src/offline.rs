@@ -86,6 +86,7 @@ pub async fn full_status(state: &Arc<BrokerState>) -> Status {
     offline.missing_replicas = missing_replicas(&state.image());
     offline.waiting_elections = voting::describe_waits(&state.image());
     offline.commit_rules = commit_status::describe(&state.image());
+    offline.wrong_clocks = warnings::of_clocks(state);
     offline.tolerated_failures = status.offline.tolerated_failures.clone();
     let of_cluster = warnings::of_cluster(state);
     offline.configuration_warnings.splice(..0, of_cluster);

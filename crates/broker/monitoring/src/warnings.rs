@@ -27,6 +27,12 @@ pub fn of_cluster(state: &BrokerState) -> Vec<String> {
     warnings
 }
 
+/// Returns a message for each node whose clock differs from the cluster's time.
+pub fn of_clocks(state: &BrokerState) -> Vec<String> {
+    let wrong = state.cluster.clock.wrong_clocks();
+    wrong.iter().map(ToString::to_string).collect()
+}
+
 /// Returns the warnings about this node's settings: Kafka safeguards that the server does not provide, and disabled checks.
 pub fn of_node(state: &BrokerState) -> Vec<String> {
     let (image, settings, node) = (state.image(), state.settings(), state.node_id());
@@ -43,6 +49,12 @@ pub fn of_node(state: &BrokerState) -> Vec<String> {
     let mut warnings = ignored_safeguards(&image, node, &settings.given, provided);
     let audience = unverified_audience(&settings.security, &settings.tokens);
     warnings.extend(audience.map(|warning| format!("On node {node}, {warning}.")));
+    if state.cluster.clock.read().expiry_ms.is_none() {
+        warnings.push(format!(
+            "Node {node} deletes nothing by age until a majority of the nodes agrees on the time. Nodes that are down or run a \
+             release before 0.5.0 do not count."
+        ));
+    }
     warnings
 }
 

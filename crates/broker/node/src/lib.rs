@@ -4,7 +4,8 @@
 //!   [`metrics`].
 //! * [`partitions`] opens the local partitions, finds them without a lock, and holds the role of this node in each.
 //! * [`disk_space`], [`disk_watch`] and [`disk_faults`] watch the free space, the latency and the errors of the disk.
-//! * [`expiry_clock`] protects deletion by age from clock jumps, and [`run_history`] detects a restored data directory.
+//! * [`cluster_clock`] outvotes a wrong clock, and [`expiry_clock`] protects deletion by age from clock jumps.
+//! * [`run_history`] detects a restored data directory.
 //! * [`certificates`] loads and rotates TLS certificates. The remaining modules are small helpers.
 //! * [`tiering`] contains the rules of tiered storage as pure functions. `dlog-broker-uploads` performs the I/O.
 //!
@@ -14,6 +15,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod certificates;
+pub mod cluster_clock;
 #[warn(missing_docs, reason = "dlog-broker exports it")]
 pub mod config;
 pub mod disk_faults;

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::BrokerConfig;
 use crate::disk_space::{DiskGuard, Limits, Refused};
-use crate::expiry_clock::{Bounds, ExpiryClock, Reading};
+use crate::expiry_clock::{Bounds, ExpiryClock};
 use crate::identity::Identity;
 use crate::metrics::Metrics;
 use crate::settings::{CurrentSettings, Settings};
@@ -48,7 +48,7 @@ pub struct NodeState {
     pub current_settings: Arc<Settings>,
     /// Identity of the data folder.
     pub identity: Identity,
-    /// Disk, clock and threads of the logs.
+    /// Disk, clock and threads of the logs. The clock shows the cluster's time.
     pub env: LogEnv,
     /// Source of unique ids.
     pub random: Random,
@@ -79,7 +79,7 @@ impl NodeState {
         self.current_settings.now()
     }
 
-    /// The wall clock in Unix ms, for timestamps. It jumps when it is set.
+    /// Unix time in ms, for timestamps: the wall clock, unless [the other nodes contradict it](crate::cluster_clock). It can jump.
     pub fn now_ms(&self) -> i64 {
         (self.env.clock)()
     }
@@ -89,30 +89,23 @@ impl NodeState {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Both clocks at this moment.
-    pub fn clocks(&self) -> Reading {
-        Reading {
-            wall_ms: self.now_ms(),
-            monotonic_ms: self.monotonic_ms(),
-        }
-    }
-
     /// The time to compute ages with, and the one to record: see [`crate::expiry_clock`].
     pub fn time_bounds(&self) -> Bounds {
-        self.expiry_clock.bounds(self.clocks())
+        self.expiry_clock.bounds(self.monotonic_ms())
     }
 
-    /// Unix time in ms, to decide what is too old and may be deleted. It ignores a jump of the wall clock for a while.
+    /// Unix time in ms, to decide what is too old and may be deleted. It ignores a jump for a while. On a node with a
+    /// new disk, it is in 1970 until a majority has confirmed a time.
     pub fn expiry_ms(&self) -> i64 {
         self.time_bounds().earliest_ms
     }
 
     /// The clocks in the form that the state machines take.
     pub fn time(&self) -> Time {
-        let now = self.clocks();
-        let bounds = self.expiry_clock.bounds(now);
+        let monotonic_ms = self.monotonic_ms();
+        let bounds = self.expiry_clock.bounds(monotonic_ms);
         Time {
-            monotonic_ms: now.monotonic_ms,
+            monotonic_ms,
             wall_ms: bounds.latest_ms,
             expiry_ms: bounds.earliest_ms,
         }
@@ -169,11 +162,11 @@ impl ExpiryClock {
     /// that were made by another time are out of date.
     pub fn check(&self, state: &NodeState) -> bool {
         let accept_after_ms = state.settings().upkeep.dlog_clock_jump_delay_ms;
-        self.check_at(&*state.env.disk, state.clocks(), accept_after_ms)
+        self.check_at(&*state.env.disk, state.monotonic_ms(), accept_after_ms)
     }
 
     /// Saves the time for the next start. It waits for the disk.
     pub fn close(&self, state: &NodeState) {
-        self.close_at(&*state.env.disk, || state.clocks());
+        self.close_at(&*state.env.disk, || state.monotonic_ms());
     }
 }

@@ -61,6 +61,9 @@ pub struct Offline {
     /// Messages about the commit rules that are in effect. Only the cluster status contains them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commit_rules: Vec<String>,
+    /// Messages about the nodes whose clocks are wrong. Only the cluster status contains them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_clocks: Vec<String>,
     /// Warnings about the configuration. Nodes of earlier releases do not send them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configuration_warnings: Vec<String>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dlog_broker_node::cluster_clock::ClockReport;
 use dlog_broker_node::disk_space::Room;
 use dlog_controller::VoterId;
 use dlog_metadata::verdicts::{Stage, Verdict};
@@ -17,6 +18,9 @@ pub struct Vitals {
     pub(crate) resigned_term: Option<u64>,
     /// The receiver, according to the sender's metadata.
     pub(crate) receiver: Standing,
+    /// Only responses contain it, because only their delay is known. Nodes of earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) clock: Option<ClockReport>,
     /// Makes the message fill the largest packets. The response repeats it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) padding: String,

@@ -12,7 +12,7 @@ use dlog_env::task::boxed;
 use dlog_metadata::{BrokerLife, MetadataImage, verdicts};
 use tokio::task::JoinHandle;
 
-use super::{Vitals, Watchdog};
+use super::{Vitals, Watchdog, millis};
 use crate::message::vitals::Standing;
 use crate::{Cluster, Links, PeerAnswer, PeerRequest, address_in, ask};
 
@@ -26,7 +26,7 @@ const NODES_PER_INTERVAL: usize = 16;
 const SILENT_MS: u64 = 500;
 
 /// Time limit for an answer. The next report then opens a new connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A report is too old after its interval and this time.
 const LATE_REPORT_MS: u64 = 700;
@@ -74,14 +74,18 @@ impl Sender {
             if last.is_none_or(|(call, at)| call.is_finished() && now_ms - at >= interval_ms)
                 && let Some(address) = address_in(image, node)
             {
-                let call = call(cluster.clone(), self.links.clone(), node, address);
+                let (cluster, links) = (cluster.clone(), self.links.clone());
+                let call = async move {
+                    call(&cluster, &links, node, &address).await;
+                    cluster.watchdog.note_call_ended(node);
+                };
                 self.calls.insert(node, (tokio::spawn(boxed(call)), now_ms));
             }
         }
     }
 }
 
-async fn call(cluster: Arc<Cluster>, links: Arc<Links>, node: i32, address: String) {
+async fn call(cluster: &Cluster, links: &Links, node: i32, address: &str) {
     let watchdog = &cluster.watchdog;
     let now_ms = watchdog.now_ms();
     let is_padded = {
@@ -91,9 +95,9 @@ async fn call(cluster: Arc<Cluster>, links: Arc<Links>, node: i32, address: Stri
         now_ms >= peer.padding_due_ms
     };
     let padding = " ".repeat(if is_padded { PADDING_BYTES } else { 0 });
-    let request = PeerRequest::Vitals(Box::new(report_to(&cluster, node, padding)));
+    let request = PeerRequest::Vitals(Box::new(report_to(cluster, node, padding)));
     // An earlier release answers that it cannot read the request.
-    let Ok(answer) = ask(&links, &address, &request, ANSWER_TIMEOUT).await else {
+    let Ok(answer) = ask(links, address, &request, ANSWER_TIMEOUT).await else {
         return;
     };
     if let Some(peer) = watchdog.peers.lock().get_mut(&node) {
@@ -102,18 +106,22 @@ async fn call(cluster: Arc<Cluster>, links: Arc<Links>, node: i32, address: Stri
             peer.padding_due_ms = now_ms + PADDING_INTERVAL_MS;
         }
     }
-    if let PeerAnswer::Vitals(vitals) = answer {
-        receive(&cluster, *vitals);
+    if let PeerAnswer::Vitals(mut vitals) = answer {
+        // The timeout does not end a call during which this process was paused.
+        if watchdog.now_ms() - now_ms > millis(ANSWER_TIMEOUT) {
+            vitals.clock = None;
+        }
+        receive(cluster, *vitals);
     }
 }
 
 /// The answer to [`PeerRequest::Vitals`].
 pub fn answer(cluster: &Cluster, mut vitals: Vitals) -> PeerAnswer {
-    let own = report_to(
-        cluster,
-        vitals.from.node,
-        std::mem::take(&mut vitals.padding),
-    );
+    let padding = std::mem::take(&mut vitals.padding);
+    let own = Vitals {
+        clock: Some(cluster.clock.report()),
+        ..report_to(cluster, vitals.from.node, padding)
+    };
     let watchdog = &cluster.watchdog;
     if !watchdog.backlog.lock().is_possible(watchdog.now_ms()) {
         receive(cluster, vitals);
@@ -128,6 +136,7 @@ fn report_to(cluster: &Cluster, node: i32, padding: String) -> Vitals {
         condition,
         resigned_term: cluster.controller.resigned_term(),
         receiver: standing(cluster, node),
+        clock: None,
         padding,
     }
 }
@@ -141,6 +150,9 @@ fn receive(cluster: &Cluster, vitals: Vitals) {
     }
     if let Some(term) = vitals.resigned_term {
         cluster.controller.note_resignation(from, term);
+    }
+    if let Some(clock) = vitals.clock {
+        cluster.clock.receive(from.node, clock);
     }
     let report = Some((vitals, cluster.watchdog.now_ms()));
     cluster
@@ -164,6 +176,14 @@ pub(super) fn standing(cluster: &Cluster, node: i32) -> Standing {
 }
 
 impl Watchdog {
+    fn note_call_ended(&self, node: i32) {
+        if let Some(peer) = self.peers.lock().get_mut(&node)
+            && !std::mem::replace(&mut peer.was_called, true)
+        {
+            self.first_call_ended.notify_waiters();
+        }
+    }
+
     /// The nodes that do not answer this one.
     pub(super) fn silent_peers(&self, now_ms: u64) -> BTreeSet<i32> {
         let peers = self.peers.lock();

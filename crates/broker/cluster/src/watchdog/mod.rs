@@ -12,12 +12,14 @@
 //! | `retreat` | whether this node gives up the controller's role and its clients | yes |
 //! | `backlog` | whether a received report may have waited for this node | yes |
 //! | `run`, `sensors`, `exchange` | the watchdog's thread, its readings and its messages | no |
+//! | `clocks` | the comparison of the clocks in the responses | no |
 //! | `judge` | the controller's task that stores verdicts | no |
 //!
 //! *The watchdog waits neither for the disk nor for a worker, and takes no lock that is held during I/O.* All its times come from
 //! [`Threads::now`](dlog_storage::Threads::now).
 
 mod backlog;
+mod clocks;
 mod compare;
 mod exchange;
 pub mod judge;
@@ -41,6 +43,7 @@ use tokio::sync::Notify;
 
 use super::message::vitals::{Condition, Vitals};
 use backlog::Backlog;
+pub use clocks::until_clocks_are_compared;
 pub use exchange::answer;
 pub use run::start;
 
@@ -58,6 +61,8 @@ pub struct Watchdog {
     results: Mutex<Results>,
     /// Wakes the task in [`judge`].
     has_work: Notify,
+    /// Notified when the first call to a node has ended.
+    first_call_ended: Notify,
 }
 
 /// The exchange with another node.
@@ -69,6 +74,8 @@ struct Peer {
     unanswered_since: Option<u64>,
     /// From this time on, reports are padded until one gets a response.
     padding_due_ms: u64,
+    /// Whether a call has ended, with or without a response.
+    was_called: bool,
 }
 
 /// The results of the last check.
@@ -102,6 +109,7 @@ impl Watchdog {
             backlog: Mutex::default(),
             results: Mutex::default(),
             has_work: Notify::new(),
+            first_call_ended: Notify::new(),
         }
     }
 

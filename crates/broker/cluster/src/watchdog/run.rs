@@ -21,7 +21,7 @@ use super::probation::{Member, Probation};
 use super::retreat::{self, MetadataLag, OtherVoter};
 use super::self_check::{self, SelfCheck};
 use super::sensors::Sensors;
-use super::{Condition, Results, TICK, Vitals};
+use super::{Condition, Results, TICK, Vitals, clocks};
 use crate::Cluster;
 use crate::client_fencing::GateState;
 use crate::notices::Notices;
@@ -83,6 +83,7 @@ impl Watcher {
         let (watchdog, image) = (&cluster.watchdog, cluster.image());
         let now_ms = watchdog.now_ms();
         cluster.run_queue.hand_over_if_late();
+        clocks::compare(&cluster, &image);
         let own = self.measure(now_ms);
         watchdog.backlog.lock().tick(now_ms, own.blocked_ms);
         let reports = watchdog.recent_reports(&image, now_ms);

@@ -321,12 +321,17 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fmt:
         "Size of the records that wait to be indexed",
         unindexed_bytes,
     )?;
-    let bounds = state.time_bounds();
     encode::gauge(
         encoder,
         "clock_jump_seconds",
         "Clock jump that time-based retention still ignores",
-        (bounds.latest_ms - bounds.earliest_ms) / 1000,
+        state.expiry_clock.ignored_jump_ms(state.monotonic_ms()) / 1000,
+    )?;
+    encode::gauge(
+        encoder,
+        "clock_error_seconds",
+        "How far the node's clock is ahead of the cluster's time; 0 within 10 seconds",
+        state.cluster.clock.own_error_ms() / 1000,
     )?;
     encode_guard(encoder, state.guard.figures())?;
     if let Ok(disk) = state.env.disk.space(&state.config.data_dir) {

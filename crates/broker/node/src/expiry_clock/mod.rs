@@ -1,22 +1,24 @@
 //! The clock for everything that is deleted by age: records, tombstones, offsets of groups, producer ids and
 //! transactional ids.
 //!
-//! It ignores a jump of the wall clock until that has lasted for `dlog.clock.jump.delay.ms`, so that a wrong time
+//! It ignores a jump of the [cluster's time](crate::cluster_clock) until that has lasted for `dlog.clock.jump.delay.ms`, so that a wrong time
 //! deletes nothing. [`rule`] decides; this module reports jumps, and saves the time in the data directory, where the next start
-//! compares it with the wall clock. The methods that take a `NodeState` are defined in `state`.
+//! continues from it. The methods that take a `NodeState` are defined in `state`.
 //!
-//! Invariants: data that is old enough to be deleted by this clock is old enough by the wall clock, too; reading the clock
+//! Invariants: data that is old enough to be deleted by this clock is old enough by the cluster's time, too; reading the clock
 //! takes no lock; only the upkeep thread and the shutdown write the file.
 
 pub mod rule;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use dlog_metadata::configs::split_list;
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
 
+use crate::cluster_clock::{Basis, ClusterClock, KnownTime, Times};
 pub use rule::{Bounds, Reading};
 use rule::{Change, Saved, Step, TrustedTime};
 
@@ -30,10 +32,14 @@ const SAVE_INTERVAL_MS: i64 = 5 * 60_000;
 /// Larger files are not the clock's.
 const MAX_FILE_BYTES: u64 = 4 << 10;
 
-/// The clock of one data folder.
+/// In place of the origin while there is no trusted time.
+const NO_ORIGIN: i64 = i64::MIN;
+
+/// The clock of one data directory.
 #[derive(Debug)]
 pub struct ExpiryClock {
     path: PathBuf,
+    source: Arc<ClusterClock>,
     /// Where the trusted time began; see [`rule::bounds`].
     origin_ms: AtomicI64,
     time: Mutex<ObservedTime>,
@@ -41,62 +47,145 @@ pub struct ExpiryClock {
 
 #[derive(Debug)]
 struct ObservedTime {
-    trusted: TrustedTime,
+    /// `None` until the source has a time for deletion.
+    trusted: Option<TrustedTime>,
+    /// Whether a majority has ever confirmed a time to this data directory.
+    was_confirmed: bool,
     /// Monotonic time of the last attempt to save; `None` before the first one.
     saved_ms: Option<i64>,
 }
 
+/// The content of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Stored {
+    saved: Saved,
+    /// `None` on a single node, and in the files of earlier releases.
+    cluster: Option<KnownTime>,
+}
+
 impl ExpiryClock {
-    /// Continues from the time that is saved in the data folder.
-    pub fn open(disk: &dyn Disk, data_dir: &Path, now: Reading) -> Self {
+    /// Continues from the time that is saved in the data directory, at monotonic time 0.
+    pub fn open(disk: &dyn Disk, data_dir: &Path, source: Arc<ClusterClock>) -> Self {
         let path = data_dir.join(FILE);
-        let trusted = TrustedTime::start(now, load(disk, &path));
+        let stored = load(disk, &path);
+        if let Some(stored) = &stored {
+            source.resume(stored.cluster.unwrap_or(KnownTime {
+                basis: Basis::Unconfirmed,
+                time_ms: stored.saved.trusted_ms,
+            }));
+        }
+        let cluster = stored.as_ref().and_then(|it| it.cluster);
+        let now = reading(source.read(), 0);
+        let trusted = now.map(|now| TrustedTime::start(now, stored.map(|it| it.saved)));
         Self {
             path,
-            origin_ms: AtomicI64::new(trusted.origin_ms()),
+            source,
+            origin_ms: AtomicI64::new(trusted.as_ref().map_or(NO_ORIGIN, TrustedTime::origin_ms)),
             time: Mutex::new(ObservedTime {
                 trusted,
+                was_confirmed: cluster.is_some_and(|it| it.basis > Basis::Unconfirmed),
                 saved_ms: None,
             }),
         }
     }
 
-    /// The bounds of the current time.
-    pub fn bounds(&self, now: Reading) -> Bounds {
-        rule::bounds(self.origin_ms.load(Ordering::Relaxed), now)
+    /// The bounds of the current time. Without a trusted time the earliest one begins in 1970, so nothing is old, but tasks that are
+    /// planned by it still become due.
+    pub fn bounds(&self, monotonic_ms: i64) -> Bounds {
+        let times = self.source.read();
+        let trusted = self.trusted_bounds(times, monotonic_ms);
+        Bounds {
+            earliest_ms: trusted.map_or(monotonic_ms.min(times.now_ms), |it| it.earliest_ms),
+            latest_ms: trusted.map_or(times.now_ms, |it| it.latest_ms.max(times.now_ms)),
+        }
+    }
+
+    /// The size of the jump that deletion by age still ignores.
+    pub fn ignored_jump_ms(&self, monotonic_ms: i64) -> i64 {
+        let bounds = self.trusted_bounds(self.source.read(), monotonic_ms);
+        bounds.map_or(0, |it| it.latest_ms.saturating_sub(it.earliest_ms))
+    }
+
+    fn trusted_bounds(&self, times: Times, monotonic_ms: i64) -> Option<Bounds> {
+        let origin_ms = self.origin_ms.load(Ordering::Relaxed);
+        let now = reading(times, monotonic_ms).filter(|_| origin_ms != NO_ORIGIN)?;
+        Some(rule::bounds(origin_ms, now))
     }
 
     /// As [`ExpiryClock::check`]. A jump is accepted when it has lasted for `accept_after_ms`.
-    pub(crate) fn check_at(&self, disk: &dyn Disk, now: Reading, accept_after_ms: i64) -> bool {
+    pub(crate) fn check_at(
+        &self,
+        disk: &dyn Disk,
+        monotonic_ms: i64,
+        accept_after_ms: i64,
+    ) -> bool {
+        let Some(now) = reading(self.source.read(), monotonic_ms) else {
+            return false;
+        };
         let mut time = self.time.lock();
-        let change = time.trusted.observe(now, accept_after_ms);
-        self.origin_ms
-            .store(time.trusted.origin_ms(), Ordering::Relaxed);
+        let is_dropped = self.drop_outvoted_time(&mut time, now);
+        let trusted = time
+            .trusted
+            .get_or_insert_with(|| TrustedTime::start(now, None));
+        let change = trusted.observe(now, accept_after_ms);
+        self.origin_ms.store(trusted.origin_ms(), Ordering::Relaxed);
         if let Some(change) = change {
             report(change);
         }
         let is_due = time
             .saved_ms
-            .is_none_or(|saved_ms| now.monotonic_ms - saved_ms >= SAVE_INTERVAL_MS);
-        if is_due || change.is_some() {
-            self.save(&mut time, disk, now);
+            .is_none_or(|saved_ms| monotonic_ms - saved_ms >= SAVE_INTERVAL_MS);
+        let has_jumped = is_dropped || change.is_some();
+        if is_due || has_jumped {
+            self.save(&mut time, disk, monotonic_ms);
         }
-        change.is_some()
+        has_jumped
     }
 
-    /// As [`ExpiryClock::close`]. `clocks` is called while the time is locked.
-    pub(crate) fn close_at(&self, disk: &dyn Disk, clocks: impl FnOnce() -> Reading) {
-        self.save(&mut self.time.lock(), disk, clocks());
+    /// A node that ran alone, or ran an earlier release, may trust a time from its own fast clock. The first majority corrects that at
+    /// once: during the delay of a jump, queues would deliver delayed records early. Returns whether the time was dropped.
+    fn drop_outvoted_time(&self, time: &mut ObservedTime, now: Reading) -> bool {
+        let is_confirmed = || {
+            self.source
+                .known()
+                .is_some_and(|it| it.basis == Basis::Confirmed)
+        };
+        if time.was_confirmed || !is_confirmed() {
+            return false;
+        }
+        time.was_confirmed = true;
+        let is_ahead = |trusted: &mut TrustedTime| trusted.origin_ms() > now.origin_ms();
+        self.source.own_error_ms() > 0 && time.trusted.take_if(is_ahead).is_some()
     }
 
-    fn save(&self, time: &mut ObservedTime, disk: &dyn Disk, now: Reading) {
-        time.saved_ms = Some(now.monotonic_ms);
-        let content = encode(&time.trusted.save(now));
+    /// As [`ExpiryClock::close`]. `monotonic_ms` is called while the time is locked.
+    pub(crate) fn close_at(&self, disk: &dyn Disk, monotonic_ms: impl FnOnce() -> i64) {
+        self.save(&mut self.time.lock(), disk, monotonic_ms());
+    }
+
+    fn save(&self, time: &mut ObservedTime, disk: &dyn Disk, monotonic_ms: i64) {
+        let (Some(trusted), Some(now)) = (&time.trusted, reading(self.source.read(), monotonic_ms))
+        else {
+            return;
+        };
+        time.saved_ms = Some(monotonic_ms);
+        let content = encode(&Stored {
+            saved: trusted.save(now),
+            cluster: self.source.known(),
+        });
         if let Err(error) = disk::replace_file(disk, &self.path, content.as_bytes()) {
             // An older time only delays deletion after the next start.
             tracing::debug!(path = %self.path.display(), %error, "the time is not saved");
         }
     }
+}
+
+/// The input of the rule, if the source has a time for deletion.
+fn reading(times: Times, monotonic_ms: i64) -> Option<Reading> {
+    Some(Reading {
+        wall_ms: times.expiry_ms?,
+        monotonic_ms,
+    })
 }
 
 fn report(change: Change) {
@@ -130,23 +219,23 @@ fn report(change: Change) {
     }
 }
 
-fn load(disk: &dyn Disk, path: &Path) -> Option<Saved> {
+fn load(disk: &dyn Disk, path: &Path) -> Option<Stored> {
     let text = match disk::read_file(disk, path, MAX_FILE_BYTES) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
         Err(error) => {
-            tracing::warn!(event = "file_damaged", path = %path.display(), %error, "the time of the last run cannot be read: the clock is trusted as it is");
+            tracing::warn!(event = "file_damaged", path = %path.display(), %error, "the time of the last run cannot be read, so a clock jump since then is not detected");
             return None;
         }
     };
     let saved = decode(&String::from_utf8_lossy(&text));
     if saved.is_none() {
-        tracing::warn!(event = "file_damaged", path = %path.display(), "the time of the last run is damaged: the clock is trusted as it is");
+        tracing::warn!(event = "file_damaged", path = %path.display(), "the time of the last run is damaged, so a clock jump since then is not detected");
     }
     saved
 }
 
-fn encode(saved: &Saved) -> String {
+fn encode(stored: &Stored) -> String {
     let steps = |steps: &[Step]| {
         let steps = steps.iter().map(|step| {
             let Step {
@@ -161,13 +250,17 @@ fn encode(saved: &Saved) -> String {
         trusted_ms,
         ahead,
         behind,
-    } = saved;
+    } = &stored.saved;
     let (ahead, behind) = (steps(ahead), steps(behind));
-    format!("trusted.ms={trusted_ms}\nahead.ms={ahead}\nbehind.ms={behind}\n")
+    let cluster = stored.cluster.map_or_else(String::new, |known| {
+        let (time_ms, is_confirmed) = (known.time_ms, known.basis > Basis::Unconfirmed);
+        format!("cluster.ms={time_ms}\ncluster.confirmed={is_confirmed}\n")
+    });
+    format!("trusted.ms={trusted_ms}\nahead.ms={ahead}\nbehind.ms={behind}\n{cluster}")
 }
 
 /// Ignores lines that later versions may add.
-fn decode(text: &str) -> Option<Saved> {
+fn decode(text: &str) -> Option<Stored> {
     let value = |name| {
         let mut pairs = text.lines().filter_map(|line| line.split_once('='));
         pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
@@ -181,11 +274,21 @@ fn decode(text: &str) -> Option<Saved> {
         })
     };
     let steps = |text: &str| split_list(text).map(step).collect::<Option<Vec<_>>>();
-    Some(Saved {
+    let saved = Saved {
         trusted_ms: number(value("trusted.ms")?)?,
         ahead: steps(value("ahead.ms")?)?,
         behind: steps(value("behind.ms")?)?,
-    })
+    };
+    let cluster = value("cluster.ms")
+        .and_then(number)
+        .map(|time_ms| KnownTime {
+            basis: match value("cluster.confirmed") {
+                Some("true") => Basis::Saved,
+                _ => Basis::Unconfirmed,
+            },
+            time_ms,
+        });
+    Some(Stored { saved, cluster })
 }
 
 #[cfg(test)]
@@ -204,6 +307,15 @@ mod tests {
                 .to_vec(),
             behind: Vec::new(),
         };
+        let mut saved = Stored {
+            saved,
+            cluster: None,
+        };
+        assert_eq!(decode(&encode(&saved)).as_ref(), Some(&saved));
+        saved.cluster = Some(KnownTime {
+            basis: Basis::Saved,
+            time_ms: 1_767_225_600_001,
+        });
         let text = encode(&saved);
         assert_eq!(decode(&text).as_ref(), Some(&saved));
         assert_eq!(decode(&format!("new=1\n{text}")), Some(saved));

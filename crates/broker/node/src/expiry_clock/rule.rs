@@ -1,6 +1,8 @@
 //! When deletion by age believes the wall clock: a pure state machine.
 //!
-//! It compares the wall clock with the monotonic clock. As long as both advance alike, the wall clock is trusted.
+//! In a cluster, *wall clock* means the time that a majority confirms; see [`crate::cluster_clock`].
+//!
+//! The rule compares the wall clock with the monotonic clock. As long as both advance alike, the wall clock is trusted.
 //! After a jump the trusted time continues with the monotonic clock from the time before the jump.
 //!
 //! *The trusted time moves ahead to a time when the wall clock has shown that time or later ones for the whole delay.*
@@ -39,7 +41,7 @@ pub struct Reading {
 
 impl Reading {
     /// Unix time when the monotonic clock was 0, by the wall clock. It changes only when the wall clock jumps.
-    fn origin_ms(self) -> i64 {
+    pub(crate) fn origin_ms(self) -> i64 {
         self.wall_ms.saturating_sub(self.monotonic_ms)
     }
 }

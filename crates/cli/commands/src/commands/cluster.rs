@@ -442,6 +442,7 @@ fn print(status: &Status) -> Result<()> {
     }
     let messages = [
         &offline.waiting_elections,
+        &offline.wrong_clocks,
         &offline.damaged,
         &offline.disk_faults,
         &offline.paused_moves,
@@ -471,6 +472,7 @@ fn print(status: &Status) -> Result<()> {
         && offline.silent.is_empty()
         && offline.full_disks.is_empty()
         && offline.damaged.is_empty()
+        && offline.wrong_clocks.is_empty()
         && offline.missing_replicas.is_empty()
         && offline.conditions.iter().all(|it| it.sign.is_none());
     if is_well && status.has_majority {

@@ -92,6 +92,7 @@ impl Node for ThisNode {
     fn configuration_warnings(&self) -> Vec<String> {
         let mut warnings = dlog_broker_monitoring::warnings::of_cluster(&self.broker);
         warnings.extend(dlog_broker_monitoring::warnings::of_node(&self.broker));
+        warnings.extend(dlog_broker_monitoring::warnings::of_clocks(&self.broker));
         warnings
     }
 
