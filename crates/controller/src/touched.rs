@@ -18,7 +18,7 @@ pub struct Touched {
     pub brokers: bool,
     /// Settings of brokers, groups or client metrics subscriptions changed.
     pub settings: bool,
-    /// Users lost a password. Their connections end.
+    /// A password was set or removed, which can end connections.
     pub users: bool,
 }
 
@@ -49,14 +49,15 @@ impl Touched {
             | MetadataRecord::BrokerLifeChanged { .. }
             | MetadataRecord::BrokerLeaving { .. }
             | MetadataRecord::BrokerRemoved { .. } => self.brokers = true,
-            MetadataRecord::CredentialRemoved { .. } => self.users = true,
+            MetadataRecord::CredentialSet { .. } | MetadataRecord::CredentialRemoved { .. } => {
+                self.users = true
+            }
             MetadataRecord::TieringChanged {
                 change: TieringChange::Compared(partitions),
             } => self
                 .topics
                 .extend(partitions.iter().map(|(topic, _)| topic)),
-            MetadataRecord::CredentialSet { .. }
-            | MetadataRecord::LoginSecretSet { .. }
+            MetadataRecord::LoginSecretSet { .. }
             | MetadataRecord::AclAdded { .. }
             | MetadataRecord::AclRemoved { .. }
             | MetadataRecord::AccessModeChanged { .. }

@@ -1,6 +1,6 @@
 //! Checks an ID token (OpenID Connect Core, 3.1.3.7 and 12.2), and reads its user. Pure.
 
-use dlog_security::oauth::{Expected, TokenError, TokenKeys, verify_claims};
+use dlog_security::oauth::{Expected, TokenError, TokenKeys, check_verified, verify_claims};
 use dlog_security::profile::find_claim;
 use dlog_security::{Identity, Login, Profile, Proof, UserName};
 use serde_json::Value;
@@ -137,10 +137,7 @@ impl<'a> IdToken<'a> {
         let claim = &self.rules.user_claim;
         let name =
             text(&self.claims, claim).ok_or_else(|| explain(TokenError::Claim(claim.clone())))?;
-        let verified = self.claims.get("email_verified");
-        if claim == "email" && verified.is_some_and(|it| *it == false || it == "false") {
-            return Err(Error::Token("its email address is not verified".to_owned()));
-        }
+        check_verified(&self.claims, claim).map_err(explain)?;
         let user = UserName::new(&format!("{}{name}", self.rules.user_prefix));
         let (user, mut proof) = (user.map_err(|error| explain(error.into()))?, self.proof);
         if let Proof::Token { ends_ms, .. } = &mut proof {

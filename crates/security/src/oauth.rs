@@ -103,6 +103,9 @@ pub enum TokenError {
     /// Its time has not begun.
     #[error("it is not valid yet")]
     TooEarly,
+    /// The user name is an email address that the provider has not verified.
+    #[error("its email address is not verified")]
+    UnverifiedEmail,
     /// No user can have this name.
     #[error("{0}")]
     User(#[from] UserNameError),
@@ -550,9 +553,22 @@ fn login_of(
     if user.is_empty() {
         return Err(UserNameError::Empty.into());
     }
+    check_verified(claims, expected.user_claim)?;
     let user = UserName::new(&format!("{}{user}", expected.user_prefix))?;
     let proof = Proof::Token { ends_ms, signer };
     Ok(Login { user, proof })
+}
+
+/// Checks that the provider does not mark the user name as unverified (OpenID Connect Core, 5.1). Many providers omit the mark.
+///
+/// # Errors
+/// [`TokenError::UnverifiedEmail`].
+pub fn check_verified(claims: &Map<String, Value>, user_claim: &str) -> Result<(), TokenError> {
+    let verified = claims.get("email_verified");
+    if user_claim == "email" && verified.is_some_and(|it| *it == false || it == "false") {
+        return Err(TokenError::UnverifiedEmail);
+    }
+    Ok(())
 }
 
 /// The first message of a client: `n,a=USER,^Aauth=Bearer TOKEN^A^A`, where `^A` is the byte 1. The user may be missing.

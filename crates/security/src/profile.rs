@@ -1,6 +1,7 @@
 //! The facts that a token has about its user besides the name: groups, and a readable name of the person.
 //!
-//! *A profile has all groups of its user.* A token that may lack one is refused, because its user could escape a DENY.
+//! *A profile lists all groups of its user, or marks them as unknown.* A token whose list may be incomplete is rejected, because its
+//! user could escape a DENY. A token without the claim has unknown groups, so the DENY of every group applies to it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -110,6 +111,9 @@ struct Facts {
     person: Option<UserName>,
     /// Sorted and distinct.
     groups: Vec<GroupName>,
+    /// If set, `groups` is empty. Release 0.4.0 ignores this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_unknown_groups: bool,
 }
 
 /// A login with its profile.
@@ -133,15 +137,27 @@ impl Profile {
     pub fn of_groups(groups: impl IntoIterator<Item = GroupName>) -> Self {
         let mut names = BTreeSet::new();
         names.extend(groups);
-        Self::new(None, names)
+        Self::new(None, Some(names))
     }
 
-    fn new(person: Option<UserName>, groups: BTreeSet<GroupName>) -> Self {
-        let groups = Vec::from_iter(groups);
-        Self((person.is_some() || !groups.is_empty()).then(|| Arc::new(Facts { person, groups })))
+    /// A profile whose user may be in any group.
+    #[must_use]
+    pub fn of_unknown_groups() -> Self {
+        Self::new(None, None)
     }
 
-    /// Reads the claims of a checked token. Without `groups_claim` the profile has no groups.
+    fn new(person: Option<UserName>, groups: Option<BTreeSet<GroupName>>) -> Self {
+        let facts = Facts {
+            person,
+            has_unknown_groups: groups.is_none(),
+            groups: Vec::from_iter(groups.unwrap_or_default()),
+        };
+        let is_needed =
+            facts.person.is_some() || facts.has_unknown_groups || !facts.groups.is_empty();
+        Self(is_needed.then(|| Arc::new(facts)))
+    }
+
+    /// Reads the claims of a checked token. The groups are unknown without `groups_claim`, or if the token lacks that claim.
     ///
     /// # Errors
     /// [`GroupsError`].
@@ -150,13 +166,21 @@ impl Profile {
         groups_claim: Option<&str>,
     ) -> Result<Self, GroupsError> {
         let named = |claim: &&str| UserName::new(claims.get(*claim)?.as_str()?).ok();
-        let groups = groups_claim
-            .map(|name| read_groups(claims, name))
-            .transpose()?;
-        Ok(Self::new(
-            PERSON_CLAIMS.iter().find_map(named),
-            groups.unwrap_or_default(),
-        ))
+        let groups = groups_claim.map_or(Ok(None), |name| read_groups(claims, name))?;
+        Ok(Self::new(PERSON_CLAIMS.iter().find_map(named), groups))
+    }
+
+    /// Whether the user may be in any group. No group's ALLOW applies to such a user, and every group's DENY does.
+    #[must_use]
+    #[inline]
+    pub fn has_unknown_groups(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.has_unknown_groups)
+    }
+
+    /// Whether the same group ACLs apply to both profiles.
+    #[must_use]
+    pub fn has_same_groups(&self, other: &Self) -> bool {
+        self.groups() == other.groups() && self.has_unknown_groups() == other.has_unknown_groups()
     }
 
     /// The groups, sorted.
@@ -172,7 +196,7 @@ impl Profile {
         Some(self.0.as_ref()?.person.as_ref()?.as_str())
     }
 
-    /// Whether it has neither groups nor a person.
+    /// Whether it is the profile of a password or a certificate.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -182,10 +206,13 @@ impl Profile {
     #[must_use]
     pub fn digest(&self) -> String {
         let groups = self.groups().iter().map(GroupName::as_str);
+        // No group has this name.
+        let unknown = self.has_unknown_groups().then_some(EVERYONE);
         digest_of(
             [self.person().unwrap_or_default()]
                 .into_iter()
-                .chain(groups),
+                .chain(groups)
+                .chain(unknown),
         )
     }
 }
@@ -209,16 +236,17 @@ pub fn find_claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a 
     whole.or_else(|| name.rmatch_indices('.').find_map(nested))
 }
 
+/// Returns `None` if the token lacks the claim.
 fn read_groups(
     claims: &Map<String, Value>,
     name: &str,
-) -> Result<BTreeSet<GroupName>, GroupsError> {
+) -> Result<Option<BTreeSet<GroupName>>, GroupsError> {
     let found = find_claim(claims, name);
     if is_cut_off(claims, name, found.is_some()) {
         return Err(GroupsError::CutOff);
     }
     let listed = match found {
-        None => &[],
+        None => return Ok(None),
         Some(Value::Array(all)) => all.as_slice(),
         Some(one) => std::slice::from_ref(one),
     };
@@ -235,7 +263,7 @@ fn read_groups(
     for name in listed.iter().filter_map(group) {
         groups.insert(name?);
     }
-    Ok(groups)
+    Ok(Some(groups))
 }
 
 /// Whether the token refers to another place for its groups (OpenID Connect Core, 5.6.2). Entra's marks name `groups` also if it is
@@ -285,6 +313,20 @@ mod tests {
             ("https://id.example/claims.teams", &["t"]),
         ] {
             assert_eq!(groups(&claims, name).unwrap(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_missing_claim_makes_the_groups_unknown() {
+        let claims = json!({ "empty": [], "null": null });
+        let read = |name| Profile::of_claims(claims.as_object().unwrap(), name).unwrap();
+        assert_eq!(read(Some("empty")), Profile::default());
+        for name in [Some("null"), Some("missing"), None] {
+            let profile = read(name);
+            assert!(profile.has_unknown_groups(), "{name:?}");
+            assert_ne!(profile.digest(), Profile::default().digest());
+            let sent = serde_json::to_string(&profile).unwrap();
+            assert_eq!(serde_json::from_str::<Profile>(&sent).unwrap(), profile);
         }
     }
 

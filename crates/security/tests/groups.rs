@@ -30,6 +30,7 @@ fn a_deny_for_the_user_or_any_group_wins() {
         AccessSettings::default(),
         Acls::default(),
     );
+    let unknown = member(&[]).with_profile(Profile::of_unknown_groups());
     for (allowed, denied) in (0..64).flat_map(|a| (0..64).map(move |d| (a, d))) {
         for (at, principal) in principals.iter().enumerate() {
             for (set, acl) in [
@@ -58,6 +59,22 @@ fn a_deny_for_the_user_or_any_group_wins() {
             decisions.map(|it| it.is_allowed()),
             [expected; 2],
             "{allowed:b} {denied:b}"
+        );
+        let decisions = [
+            decide(
+                &acls,
+                &settings,
+                &unknown,
+                Operation::Write,
+                Resource::topic("t1"),
+            ),
+            decide_any_topic(&acls, &settings, &unknown, Operation::Write),
+        ];
+        let expected = allowed & 0b11 != 0 && denied & 0b11111 == 0;
+        assert_eq!(
+            decisions.map(|it| it.is_allowed()),
+            [expected; 2],
+            "unknown groups: {allowed:b} {denied:b}"
         );
         assert_eq!(acls.denies_groups(), denied & 0b11100 != 0);
         assert_eq!(acls.iter().count(), acls.len());

@@ -32,12 +32,6 @@ pub fn acl_warnings<'a>(
             "The ACLs for {} have no effect, because dlog.oauthbearer.groups.claim is not set. Set it on all nodes.",
             listed(&allowed)
         )
-    } else if !denied.is_empty() && !values.dlog_oauthbearer_groups_required {
-        format!(
-            "The DENY for {} does not apply to members whose tokens omit their groups. Set \
-             dlog.oauthbearer.groups.required=true on all nodes to reject tokens without groups.",
-            listed(&denied)
-        )
     } else {
         return Vec::new();
     };
@@ -61,7 +55,7 @@ mod tests {
     use super::*;
 
     /// Each ACL is a principal, with `-` before it for a DENY.
-    fn warnings(acls: &str, claim: Option<&str>, is_required: bool) -> Vec<String> {
+    fn warnings(acls: &str, claim: Option<&str>) -> Vec<String> {
         let acl = |text: &str| Acl {
             resource_type: ResourceType::Topic,
             pattern_type: PatternType::Literal,
@@ -77,39 +71,30 @@ mod tests {
         };
         let mut values = BrokerValues::default().security;
         values.dlog_oauthbearer_groups_claim = claim.map(str::to_owned);
-        values.dlog_oauthbearer_groups_required = is_required;
         acl_warnings(&Vec::from_iter(acls.split(' ').map(acl)), &values)
     }
 
     #[test]
     fn acls_for_groups_are_checked_against_the_token_settings() {
         let claim = Some("groups");
-        for (acls, claim, is_required, expected) in [
-            ("User:a -User:b", None, false, None),
-            ("Group:a -User:b", claim, false, None),
-            ("Group:a -Group:b", claim, true, None),
-            (
-                "Group:a -Group:b",
-                claim,
-                false,
-                Some("The DENY for Group:b does not apply"),
-            ),
-            ("Group:a", None, false, Some("for Group:a have no effect")),
-            ("Group:a", Some(""), true, Some("have no effect")),
+        for (acls, claim, expected) in [
+            ("User:a -User:b", None, None),
+            ("Group:a -User:b", claim, None),
+            ("Group:a -Group:b", claim, None),
+            ("Group:a", None, Some("for Group:a have no effect")),
+            ("Group:a", Some(""), Some("have no effect")),
             (
                 "Group:a -Group:b",
                 None,
-                true,
                 Some("are rejected, because there is a DENY for Group:b and"),
             ),
             (
                 "Group:e Group:a Group:a Group:b Group:c Group:d",
                 None,
-                false,
                 Some("for Group:a, Group:b, Group:c and 2 more have"),
             ),
         ] {
-            match (warnings(acls, claim, is_required).as_slice(), expected) {
+            match (warnings(acls, claim).as_slice(), expected) {
                 ([], None) => {}
                 ([warning], Some(part)) => assert!(warning.contains(part), "{warning}"),
                 (found, _) => panic!("{acls}: {found:?}"),

@@ -68,9 +68,12 @@ async fn heartbeat(
     let is_limited = rights.mode() == AccessMode::On && !rights.is_super();
     // Two tokens of one user may have different groups, and so see different topics.
     let (user, profile) = (ctx.caller().principal(), ctx.caller().profile());
-    let principal = is_limited.then(|| match profile.groups() {
-        [] => user.to_string(),
-        _ => format!("{user}\t{}", profile.digest()),
+    let principal = is_limited.then(|| {
+        if profile.groups().is_empty() && !profile.has_unknown_groups() {
+            user.to_string()
+        } else {
+            format!("{user}\t{}", profile.digest())
+        }
     });
     let asked = shard.ask(&ctx.state, |groups, time, token, effects| {
         let Some(principal) = &principal else {

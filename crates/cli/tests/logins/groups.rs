@@ -7,7 +7,7 @@ use dlog_env::task::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::console::Node;
+use super::console::{Node, until};
 use super::tokens::Provider;
 use super::*;
 
@@ -146,12 +146,45 @@ async fn groups_decide_on_each_port() {
     assert_eq!(teams.run("acl denied"), "");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_without_the_claim_is_denied_what_any_group_is_denied() {
+    let teams = Teams::start(&[CLAIM]);
+    teams.run("acl add --allow ada --operation describe --topic * --cluster");
+    let (dir, server) = (teams.dir.path(), &teams.server);
+    let mut grpc = AdminServiceClient::new(channel(dir, server).await);
+    for (claim, expected, status) in [("groups", "ab", 200), ("other", "a", 403)] {
+        let token = teams.token(claim, &json!([]));
+        let (client, _) = teams.connect(&token).await.unwrap();
+        assert_eq!(topics(&client).await.unwrap(), expected);
+        let bearer = format!("Bearer {token}");
+        let request = with_header(Some(&bearer), ListTopicsRequest::default());
+        let listed = grpc.list_topics(request).await.unwrap().into_inner().topics;
+        assert_eq!(visible(listed.into_iter().map(|it| it.name)), expected);
+        let metrics = get(&encrypted(dir), server, "/metrics", Some(&bearer)).await;
+        assert_eq!(metrics.0, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_password_ends_the_connections_of_tokens_for_its_user() {
+    let teams = Teams::start(&[CLAIM]);
+    let token = teams.token("groups", &json!("staff"));
+    let (client, _) = teams.connect(&token).await.unwrap();
+    assert_eq!(topics(&client).await.unwrap(), "ab");
+    teams.run("user add ada --generate");
+    until("the end of the connection", async || {
+        client.topics().await.err()
+    })
+    .await;
+    let error = teams.connect(&token).await.err().unwrap().to_string();
+    assert!(error.contains("dlog.oauthbearer.shared.users"), "{error}");
+}
+
 #[test]
 fn adding_an_acl_for_a_group_warns_about_the_token_settings() {
     for (flags, of_allow, of_deny) in [
         (&[][..], "have no effect", "are rejected"),
-        (&[CLAIM], "", "groups.required=true"),
-        (&[CLAIM, "--dlog-oauthbearer-groups-required=true"], "", ""),
+        (&[CLAIM], "", ""),
     ] {
         let teams = Teams::start(flags);
         for (principal, warning) in [

@@ -224,7 +224,10 @@ async fn a_prefix_keeps_tokens_from_naming_other_users_and_its_lack_is_named() {
     let dir = dir.path();
     write_secrets(dir, &[HOST]);
     let mut command = serve(dir, "data", HOST);
-    command.arg("--ssl-client-auth=required");
+    command.args([
+        "--ssl-client-auth=required",
+        "--dlog-oauthbearer-shared-users=admin",
+    ]);
     let provider = Provider::of(&mut command, dir);
     let node = Node::start(dir, command);
     for warning in [

@@ -107,6 +107,7 @@ async fn no_secret_is_shown() {
     let mut command = serve(dir, "data", "127.0.0.1");
     let provider = Provider::of(&mut command, dir);
     let setting = ("DLOG_SSL_KEYSTORE_PASSWORD", OF_KEY_STORE);
+    command.arg("--dlog-oauthbearer-shared-users=admin");
     command.arg("--log-level=trace").envs([setting]);
     let mut shown = printed(
         dlog()

@@ -109,6 +109,7 @@ async fn a_token_is_a_login_on_both_ports_until_it_expires() {
     let dir = dir.path();
     write_secrets(dir, &["127.0.0.1"]);
     let mut command = serve(dir, "data", "127.0.0.1");
+    command.arg("--dlog-oauthbearer-shared-users=admin");
     let provider = Provider::of(&mut command, dir);
     let server = Server::start(command);
     let (https, channel) = (encrypted(dir), channel(dir, &server).await);
@@ -140,4 +141,78 @@ async fn a_token_is_a_login_on_both_ports_until_it_expires() {
     let token = provider.bearer("admin", "dlog", 3);
     let ended = matrix::outcome(&channel, "Subscribe", Some(&token), "empty");
     assert_eq!(ended.await, Code::Unauthenticated);
+}
+
+/// Starts a node that trusts a new provider.
+fn start(dir: &Path, flags: &[&str]) -> (Node, Provider) {
+    write_secrets(dir, &["127.0.0.1"]);
+    let mut command = serve(dir, "data", "127.0.0.1");
+    let provider = Provider::of(command.args(flags), dir);
+    (Node::start(dir, command), provider)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_port_accepts_a_token_for_a_password_user() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (node, provider) = start(dir, &[]);
+    let channel = channel(dir, &node.server).await;
+    let bearer = provider.bearer("admin", "dlog", 600);
+    let header = format!("authorization: {bearer}");
+    for (root, request) in [("/api/v1", "GET /topics"), ("/registry", "GET /subjects")] {
+        let response = node.call_below(root, request, &header, &json!(null)).await;
+        assert_eq!(response.status, 401, "{root}");
+    }
+    let created = matrix::outcome(&channel, "CreateTopic", Some(&bearer), "empty");
+    assert_eq!(created.await, Code::Unauthenticated);
+    let form = json!({ "token": provider.token("admin", "dlog", 600) });
+    assert_eq!(node.send_form(&form).await, None);
+    node.until_logged(&["login_failed", "names a user that has a password"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_password_ends_the_sessions_and_streams_of_tokens_for_its_user() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (node, provider) = start(dir, &[]);
+    let run = |line: &str| as_admin(dir, &node.server, &Vec::from_iter(line.split(' ')));
+    run("topic create empty --partitions 1");
+    run("acl add --allow ann --consumer --topic empty --group *");
+    let form = json!({ "token": provider.token("ann", "dlog", 600) });
+    let session = node.send_form(&form).await.unwrap();
+    assert_eq!(node.user_of(&session).await.unwrap(), "ann");
+    let channel = channel(dir, &node.server).await;
+    let bearer = provider.bearer("ann", "dlog", 600);
+    let ended = matrix::outcome(&channel, "Subscribe", Some(&bearer), "empty");
+    let adding = async {
+        // The stream has begun once its group creates the offsets topic.
+        node.until_logged(&["cluster_changed", "User:ann"]).await;
+        run("user add ann --generate");
+    };
+    let ended = async { timeout(EVENT_TIMEOUT, ended).await.unwrap() };
+    assert_eq!(tokio::join!(ended, adding).0, Code::Unauthenticated);
+    assert_eq!(node.user_of(&session).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unverified_email_address_names_no_user() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, provider) = start(dir.path(), &["--sasl-oauthbearer-sub-claim-name=email"]);
+    for (verified, is_accepted) in [
+        (json!(true), true),
+        (json!(null), true),
+        (json!(false), false),
+        (json!("false"), false),
+    ] {
+        let claims = json!({
+            "iss": "test", "aud": "dlog", "exp": u32::MAX, "email": "ann@example.com", "email_verified": verified,
+        });
+        let header = format!("authorization: Bearer {}", provider.sign(claims));
+        assert_eq!(
+            node.user_of(&header).await.is_some(),
+            is_accepted,
+            "{verified}"
+        );
+    }
 }

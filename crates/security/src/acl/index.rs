@@ -20,8 +20,6 @@ pub struct Acls {
     /// One index for each resource type, in the order of their codes.
     types: [TypeIndex; ResourceType::ALL.len()],
     len: usize,
-    /// The number of ACLs that deny an operation to a group.
-    group_denials: usize,
 }
 
 /// The ACLs of one resource type.
@@ -31,6 +29,8 @@ struct TypeIndex {
     by_principal: [NameMap<Patterns<AclSet>>; 2],
     /// The number of ACLs of all principals for each pattern.
     counts: Patterns<usize>,
+    /// The DENY ACLs of all groups, which apply to callers with unknown groups.
+    denied_to_groups: Patterns<AclSet>,
 }
 
 /// Values by the pattern of their resources.
@@ -69,15 +69,14 @@ impl Acls {
             &mut index.by_principal[side(acl)],
             acl.principal.key(),
             |patterns| {
-                update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
-                    acls.insert_mut(acl.clone());
-                    true
-                });
+                patterns.insert(acl);
                 true
             },
         );
         self.len += 1;
-        self.group_denials += usize::from(denies_group(acl));
+        if denies_group(acl) {
+            index.denied_to_groups.insert(acl);
+        }
         true
     }
 
@@ -95,15 +94,14 @@ impl Acls {
             &mut index.by_principal[side(acl)],
             acl.principal.key(),
             |patterns| {
-                update(patterns.of_type(acl.pattern_type), &acl.name, |acls| {
-                    acls.remove_mut(acl);
-                    !acls.is_empty()
-                });
+                patterns.remove(acl);
                 !patterns.is_empty()
             },
         );
         self.len -= 1;
-        self.group_denials -= usize::from(denies_group(acl));
+        if denies_group(acl) {
+            index.denied_to_groups.remove(acl);
+        }
         true
     }
 
@@ -135,7 +133,7 @@ impl Acls {
     /// Whether any ACL denies an operation to a group.
     #[must_use]
     pub fn denies_groups(&self) -> bool {
-        self.group_denials > 0
+        self.types.iter().any(|it| !it.denied_to_groups.is_empty())
     }
 
     /// All ACLs, always in the same order.
@@ -163,7 +161,8 @@ impl Acls {
         self.iter().filter(|acl| filter.selects(acl))
     }
 
-    /// The ACLs for this caller, its groups or `User:*` that match the resource.
+    /// The ACLs for this caller, its groups or `User:*` that match the resource. For unknown groups, these include the DENY ACLs of
+    /// all groups.
     pub(crate) fn matching<'a, 'b>(
         &'a self,
         caller: &'b Caller,
@@ -197,7 +196,8 @@ impl Acls {
         caller: &'b Caller,
         resource_type: ResourceType,
     ) -> impl Iterator<Item = &'a Patterns<AclSet>> + use<'a, 'b> {
-        let [users, groups] = &self.types[position(resource_type)].by_principal;
+        let index = &self.types[position(resource_type)];
+        let [users, groups] = &index.by_principal;
         let principal = caller.principal();
         let own = principal.user_name().and_then(|name| users.get(name));
         let everyone = principal.user_name().and_then(|_| users.get(EVERYONE));
@@ -206,7 +206,12 @@ impl Acls {
             .groups()
             .iter()
             .filter_map(move |name| groups.get(name.as_str()));
-        own.into_iter().chain(everyone).chain(of_groups)
+        let is_unknown = caller.profile().has_unknown_groups();
+        let of_unknown = is_unknown.then_some(&index.denied_to_groups);
+        own.into_iter()
+            .chain(everyone)
+            .chain(of_groups)
+            .chain(of_unknown)
     }
 }
 
@@ -222,6 +227,22 @@ fn denies_group(acl: &Acl) -> bool {
 /// Index of a resource type in [`Acls::types`].
 fn position(resource_type: ResourceType) -> usize {
     resource_type as usize - ResourceType::Topic as usize
+}
+
+impl Patterns<AclSet> {
+    fn insert(&mut self, acl: &Acl) {
+        update(self.of_type(acl.pattern_type), &acl.name, |acls| {
+            acls.insert_mut(acl.clone());
+            true
+        });
+    }
+
+    fn remove(&mut self, acl: &Acl) {
+        update(self.of_type(acl.pattern_type), &acl.name, |acls| {
+            acls.remove_mut(acl);
+            !acls.is_empty()
+        });
+    }
 }
 
 impl<V> Patterns<V> {

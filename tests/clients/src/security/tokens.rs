@@ -97,7 +97,9 @@ impl Case {
             ("connections.max.reauth.ms", &limit_ms.to_string()),
         ];
         let node = Node::start(&programs.dlog, &folder, &settings)?;
-        node.admin.add_user(USER)?;
+        if mechanism != OAUTHBEARER {
+            node.admin.add_user(USER)?;
+        }
         node.admit(USER, &name)?;
         let mut program = programs.command(library, &login(&node.secured, USER, mechanism));
         program

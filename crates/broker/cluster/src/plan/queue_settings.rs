@@ -20,6 +20,9 @@ use super::{Planner, TopicError, changed, check_name, check_readers};
 
 const TARGET: &str = QueueValues::errors_deadletterqueue_topic_name.name;
 
+/// Stands in for the groups of an author whose groups are unknown. It is a valid group name, so that release 0.4.0 can read it.
+const UNKNOWN_GROUPS: &str = "<unknown groups>";
+
 /// The caller that set the dead letter topic of a group. Letters have copies only of the records that it may read, with the
 /// groups of users that it had then.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +49,11 @@ impl Author {
                 .ok()
                 .or(is_node.then_some(Principal::Node))?;
             let caller = Caller::new(principal, host.parse().ok()?);
-            Some(Self(caller.with_profile(Profile::of_groups(groups?))))
+            let profile = match groups?.as_slice() {
+                [only] if only.as_str() == UNKNOWN_GROUPS => Profile::of_unknown_groups(),
+                groups => Profile::of_groups(groups.iter().cloned()),
+            };
+            Some(Self(caller.with_profile(profile)))
         };
         Some(parse(own.get(AUTHOR)?).unwrap_or_else(Self::unknown))
     }
@@ -55,6 +62,9 @@ impl Author {
 impl fmt::Display for Author {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.0.host(), self.0.principal())?;
+        if self.0.profile().has_unknown_groups() {
+            return write!(f, "\t{UNKNOWN_GROUPS}");
+        }
         let mut groups = self.0.profile().groups().iter();
         groups.try_for_each(|group| write!(f, "\t{group}"))
     }
@@ -146,6 +156,14 @@ mod tests {
     use super::*;
 
     const COPY: &str = QueueValues::errors_deadletterqueue_copy_record_enable.name;
+
+    #[test]
+    fn the_groups_of_an_author_stay_unknown() {
+        let caller = Caller::new("User:ada".parse().unwrap(), Ipv4Addr::LOCALHOST.into());
+        let author = Author(caller.with_profile(Profile::of_unknown_groups()));
+        let own = Configs::from_iter([(AUTHOR.to_owned(), author.to_string())]);
+        assert_eq!(Author::of(&own), Some(author));
+    }
 
     #[test]
     fn the_author_follows_each_change_of_the_letters_and_no_other() {

@@ -92,10 +92,14 @@ impl Denials {
             resource,
             ..
         } = &denial;
-        let reason = denied_by.map_or_else(
-            || "no ACL allows it".to_owned(),
-            |acl| shortened(&acl.to_string()),
-        );
+        let reason = match denied_by {
+            Some(acl) if acl.has_group() && caller.profile().has_unknown_groups() => {
+                let acl = shortened(&acl.to_string());
+                format!("{acl}, which applies because the token has no groups claim")
+            }
+            Some(acl) => shortened(&acl.to_string()),
+            None => "no ACL allows it".to_owned(),
+        };
         tracing::warn!(
             target: "audit",
             event = "denied",

@@ -16,9 +16,9 @@ use dlog_security::http::{Credentials, HttpLogin, LoginForm, Refusal};
 use dlog_security::oauth::TokenMessage;
 use dlog_security::sasl::Step;
 use dlog_security::session::Session;
-use dlog_security::{AccessMode, Caller, Identity, Login, Principal, Proof, Rights, Secret};
+use dlog_security::{AccessMode, Caller, Identity, Login, Principal, Proof, Rights, Secret, Users};
 
-use super::tokens::check_groups;
+use super::tokens::{check_identity, may_name};
 use crate::connection::log_limit::LogLimit;
 use crate::state::BrokerState;
 use sessions::NodeSessions;
@@ -212,11 +212,7 @@ impl PortLogins {
         first_from: Option<IpAddr>,
     ) -> Result<Session, &'static str> {
         let state = &self.state;
-        check_groups(
-            &state.settings().security,
-            &state.image().security().acls,
-            &identity.profile,
-        )?;
+        check_identity(&state.settings(), &state.image(), identity)?;
         let session = self.sessions.begin(state, identity, true).await;
         let session = session.ok_or("the session cannot be signed")?;
         if let Some(host) = first_from {
@@ -317,22 +313,38 @@ impl PortLogins {
         may.then_some(()).ok_or(Refusal::Forbidden)
     }
 
-    /// Waits until the login of a client ends: its token expires, or its user is removed.
+    /// Waits until the login of a client ends: its password is removed, its token expires, or the user of its token gets a password.
     pub async fn until_ended(&self, client: &ActFor) {
-        if let Some(ends_ms) = client.token_ends_ms {
+        let expired = async {
+            let Some(ends_ms) = client.token_ends_ms else {
+                return std::future::pending().await;
+            };
             let rest_ms = ends_ms.saturating_sub(self.state.now_ms());
-            let rest = Duration::from_millis(u64::try_from(rest_ms).unwrap_or(0));
-            return tokio::time::sleep(rest).await;
+            tokio::time::sleep(Duration::from_millis(u64::try_from(rest_ms).unwrap_or(0))).await;
+        };
+        tokio::select! {
+            biased;
+            () = expired => {}
+            () = self.until_revoked(client) => {}
         }
-        let login = client.caller().ok().and_then(|(_, login)| login);
-        if let Some(login) = login {
-            let mut states = self.state.cluster.controller.watch();
-            let removed = states.wait_for(|state| !state.image.security().users.is_valid(&login));
-            if removed.await.is_ok() {
-                return;
+    }
+
+    async fn until_revoked(&self, client: &ActFor) {
+        let Ok((caller, password)) = client.caller() else {
+            return std::future::pending().await;
+        };
+        let is_valid = |users: &Users| match (&password, caller.principal()) {
+            (Some(login), _) => users.is_valid(login),
+            (None, Principal::User(user)) if client.token_ends_ms.is_some() => {
+                may_name(&self.state.settings(), users, user)
             }
+            _ => true,
+        };
+        let mut states = self.state.cluster.controller.watch();
+        let revoked = states.wait_for(|state| !is_valid(&state.image.security().users));
+        if revoked.await.is_err() {
+            std::future::pending::<()>().await;
         }
-        std::future::pending::<()>().await;
     }
 }
 

@@ -4,6 +4,7 @@
 //! # Invariants
 //! - A source that cannot be read, or that has no key set, changes nothing: the last keys stay in use.
 //! - Only keys from the configured source are in use. A change of the setting drops the others.
+//! - A token never has the permissions of a password user, unless `dlog.oauthbearer.shared.users` lists that user.
 //! - Clients cause at most one download in `DEMAND_INTERVAL`.
 
 use std::path::Path;
@@ -13,16 +14,17 @@ use std::time::Duration;
 use dlog_broker_hosting::HostState;
 use dlog_broker_node::NodeState;
 use dlog_broker_node::error::{BrokerError, Result};
+use dlog_broker_node::settings::CurrentSettings;
 use dlog_env::https::Download;
 use dlog_env::task::{BoxFuture, boxed};
+use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::StaticConfigs;
 use dlog_metadata::configs::broker::{SecurityValues, TokenValues};
-use dlog_security::acl::Acls;
 use dlog_security::oauth::{
     AudienceRule, Expected, KeySource, TokenKeys, TokenKeysError, TokenMessage,
 };
 use dlog_security::sasl::{Failure, Mechanism};
-use dlog_security::{Identity, Login, Profile, Proof, Users};
+use dlog_security::{Identity, Login, Principal, Proof, SuperUsers, UserName, Users};
 use dlog_storage::disk::{self, Disk};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -145,18 +147,76 @@ pub fn check_sign_on(
     }
 }
 
-/// Refuses a token whose user may escape a DENY, because its groups are unknown.
-pub(super) fn check_groups(
+/// Whether a login that has succeeded is still valid: its password exists, or its token may still name its user.
+pub fn is_login_valid(settings: &CurrentSettings, users: &Users, login: &Login) -> bool {
+    match login.proof {
+        Proof::Token { .. } => may_name(settings, users, &login.user),
+        Proof::Password { .. } | Proof::Certificate => users.is_valid(login),
+    }
+}
+
+/// Whether a token may name this user.
+pub(super) fn may_name(settings: &CurrentSettings, users: &Users, user: &UserName) -> bool {
+    check_name(
+        &settings.security,
+        &settings.access.super_users,
+        users,
+        user,
+    )
+    .is_ok()
+}
+
+/// Rejects a user name that belongs to other credentials. Certificate users are not stored, so only super users can be recognised.
+fn check_name(
     values: &SecurityValues,
-    acls: &Acls,
-    profile: &Profile,
+    super_users: &SuperUsers,
+    users: &Users,
+    user: &UserName,
 ) -> Result<(), &'static str> {
+    if is_shared(values, user) {
+        return Ok(());
+    }
+    if users.contains(user) {
+        return Err(
+            "the token names a user that has a password: set dlog.oauthbearer.user.prefix, or list the user in dlog.oauthbearer.shared.users",
+        );
+    }
+    if can_name_certificates(values) && super_users.contains(&Principal::User(user.clone())) {
+        return Err(
+            "the token names a super user that may belong to a client certificate: set dlog.oauthbearer.user.prefix, or list the user in dlog.oauthbearer.shared.users",
+        );
+    }
+    Ok(())
+}
+
+fn is_shared(values: &SecurityValues, user: &UserName) -> bool {
+    let mut shared = values.dlog_oauthbearer_shared_users.iter();
+    shared.any(|name| name == "*" || name == user.as_str())
+}
+
+fn can_name_certificates(values: &SecurityValues) -> bool {
+    values.dlog_oauthbearer_user_prefix.is_empty() && values.ssl_client_auth != "none"
+}
+
+/// Checks the user and the groups of a token with a valid signature. Every port and the console's sessions apply these rules.
+pub(super) fn check_identity(
+    settings: &CurrentSettings,
+    image: &MetadataImage,
+    Identity { login, profile }: &Identity,
+) -> Result<(), &'static str> {
+    let (values, security) = (&settings.security, image.security());
+    check_name(
+        values,
+        &settings.access.super_users,
+        &security.users,
+        &login.user,
+    )?;
     if values.dlog_oauthbearer_groups_required && profile.groups().is_empty() {
         return Err(
             "the token has no groups in dlog.oauthbearer.groups.claim, and dlog.oauthbearer.groups.required is set",
         );
     }
-    if acls.denies_groups() && values.groups_claim().is_none() {
+    if security.acls.denies_groups() && values.groups_claim().is_none() {
         return Err(
             "an ACL denies an operation to a group, and this node reads no groups: set dlog.oauthbearer.groups.claim",
         );
@@ -330,6 +390,8 @@ pub fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) -> BoxFuture<'static, (
                 let is_reloaded = tokens.until_due(&settings.security).await;
                 let settings = state.settings().clone();
                 if is_reloaded {
+                    // The new settings may reject the users of open connections.
+                    state.users_removed.notify_one();
                     let gaps = [
                         shared_names(&settings.security, &state.image().security().users),
                         unverified_audience(&settings.security, &settings.tokens),
@@ -353,24 +415,24 @@ pub fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) -> BoxFuture<'static, (
     })
 }
 
-/// A warning if a token can name a user that has a password or a certificate.
+/// A warning if a token can get the permissions of a user that has a password or a certificate.
 fn shared_names(values: &SecurityValues, users: &Users) -> Option<String> {
     if !is_enabled(values) && values.console_oidc_issuer.is_none() {
         return None;
     }
     let prefix = &values.dlog_oauthbearer_user_prefix;
     let mut names = users.iter().map(|(user, _)| user);
-    let shared = match names.find(|user| user.as_str().starts_with(prefix)) {
-        Some(user) => format!("`{user}`, which has a password"),
-        None if prefix.is_empty() && values.ssl_client_auth != "none" => {
-            "of a certificate".to_owned()
-        }
-        None => return None,
-    };
-    Some(format!(
-        "a token can name the user {shared}, and gets that user's permissions: set dlog.oauthbearer.user.prefix to a prefix that no \
-         other user name starts with"
-    ))
+    match names.find(|user| user.as_str().starts_with(prefix) && is_shared(values, user)) {
+        Some(user) => Some(format!(
+            "a token can name the user `{user}`, which has a password, and gets that user's permissions: after the migration, \
+             remove the password and unset dlog.oauthbearer.shared.users"
+        )),
+        None => can_name_certificates(values).then(|| {
+            "a token can name the user of a certificate, and gets that user's permissions: set dlog.oauthbearer.user.prefix to a \
+             prefix that no other user name starts with"
+                .to_owned()
+        }),
+    }
 }
 
 /// The content of the file, if the settings name one.
@@ -509,7 +571,7 @@ impl Tokens {
         let audience = audience_rule(values, &settings.tokens);
         let (groups_claim, now_ms) = (values.groups_claim(), host.now_ms());
         let identity = message.identify_with(keys, &expected, audience, groups_claim, now_ms)?;
-        check_groups(values, &host.image().security().acls, &identity.profile).map_err(failure)?;
+        check_identity(&settings, &host.image(), &identity).map_err(failure)?;
         Ok(identity)
     }
 
@@ -533,35 +595,69 @@ impl Tokens {
 #[cfg(test)]
 mod tests {
     use dlog_metadata::configs::broker::BrokerValues;
-    use dlog_security::UserName;
     use dlog_security::scram::{Credential, Iterations, ScramMechanism};
 
     use super::*;
 
+    /// Token settings, with the users that may be shared as a list.
+    fn with_names(prefix: &str, client_auth: &str, shared: &[&str]) -> SecurityValues {
+        let mut values = with_source("file:///keys");
+        values.dlog_oauthbearer_user_prefix = prefix.to_owned();
+        values.ssl_client_auth = client_auth.to_owned();
+        values.dlog_oauthbearer_shared_users = shared.iter().map(ToString::to_string).collect();
+        values
+    }
+
+    /// Only `admin` has a password.
+    fn users() -> Users {
+        let (sha, password) = (ScramMechanism::Sha256, "password".into());
+        let credential = Credential::new(sha, &password, Iterations::MIN, [1; 17]);
+        let mut users = Users::default();
+        users.set(UserName::new("admin").unwrap(), credential.unwrap(), 1);
+        users
+    }
+
+    #[test]
+    fn a_token_cannot_name_the_user_of_other_credentials() {
+        let (users, super_users) = (users(), "User:admin;User:root".parse().unwrap());
+        for (user, prefix, client_auth, shared, is_accepted) in [
+            ("admin", "", "none", &[][..], false),
+            ("admin", "ad", "none", &[], false),
+            ("admin", "", "none", &["billing"], false),
+            ("admin", "", "none", &["billing", "admin"], true),
+            ("admin", "", "none", &["*"], true),
+            ("root", "", "none", &[], true),
+            ("root", "", "requested", &[], false),
+            ("root", "", "requested", &["root"], true),
+            ("root", "ro", "requested", &[], true),
+            ("ann", "", "requested", &[], true),
+        ] {
+            let values = with_names(prefix, client_auth, shared);
+            let checked = check_name(&values, &super_users, &users, &UserName::new(user).unwrap());
+            assert_eq!(
+                checked.is_ok(),
+                is_accepted,
+                "{user} {prefix} {client_auth} {shared:?}"
+            );
+        }
+    }
+
     #[test]
     fn names_that_a_token_shares_with_other_logins_are_found() {
-        for (mechanism, prefix, client_auth, with_password, warning) in [
-            ("OAUTHBEARER", "", "none", Some("admin"), Some("`admin`")),
-            ("OAUTHBEARER", "ad", "none", Some("admin"), Some("`admin`")),
-            ("OAUTHBEARER", "", "requested", None, Some("certificate")),
-            ("OAUTHBEARER", "sso:", "required", Some("admin"), None),
-            ("OAUTHBEARER", "", "none", None, None),
-            ("PLAIN", "", "required", Some("admin"), None),
+        for (prefix, client_auth, shared, warning) in [
+            ("", "none", &["admin"][..], Some("`admin`")),
+            ("ad", "none", &["*"], Some("`admin`")),
+            ("", "requested", &[], Some("certificate")),
+            ("sso:", "required", &["*"], None),
+            ("", "none", &[], None),
         ] {
-            let mut values = BrokerValues::default().security;
-            values.sasl_enabled_mechanisms = vec![mechanism.to_owned()];
-            values.dlog_oauthbearer_user_prefix = prefix.to_owned();
-            values.ssl_client_auth = client_auth.to_owned();
-            let mut users = Users::default();
-            if let Some(name) = with_password {
-                let (sha, password) = (ScramMechanism::Sha256, "password".into());
-                let credential = Credential::new(sha, &password, Iterations::MIN, [1; 17]);
-                users.set(UserName::new(name).unwrap(), credential.unwrap(), 1);
-            }
-            match (shared_names(&values, &users), warning) {
+            let mut values = with_names(prefix, client_auth, shared);
+            match (shared_names(&values, &users()), warning) {
                 (Some(found), Some(part)) => assert!(found.contains(part), "{found}"),
-                (found, _) => assert_eq!(found.as_deref(), warning, "{mechanism} {prefix}"),
+                (found, _) => assert_eq!(found.as_deref(), warning, "{prefix} {shared:?}"),
             }
+            values.sasl_enabled_mechanisms = vec!["PLAIN".to_owned()];
+            assert_eq!(shared_names(&values, &users()), None);
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_broker_context::BrokerState;
+use dlog_broker_context::access::tokens::is_login_valid;
 use dlog_broker_context::connection::counts::PendingLogin;
 use dlog_broker_context::reply::{Outcome, Reply};
 use dlog_broker_context::served::SERVED;
@@ -142,13 +143,13 @@ impl Reading<'_> {
         Ok(None)
     }
 
-    /// Whether the user of the connection still has the password that it has logged in with.
+    /// Whether the user of the connection may still use the password or token with which it authenticated.
     fn has_valid_user(&self) -> bool {
         let login = self.info.login.lock();
         let image = self.state.image();
-        login
-            .as_ref()
-            .is_none_or(|login| image.security().users.is_valid(login))
+        login.as_ref().is_none_or(|login| {
+            is_login_valid(&self.state.settings(), &image.security().users, login)
+        })
     }
 
     /// Handles a frame of a connection that has to log in.
@@ -302,7 +303,7 @@ impl Reading<'_> {
                 login.pending = None;
                 // A later login of the connection has the same principal.
                 let first = self.info.caller.get_or_init(|| caller.clone());
-                let has_other_groups = first.profile().groups() != caller.profile().groups();
+                let has_other_groups = !first.profile().has_same_groups(caller.profile());
                 *self.info.login.lock() = Some(done);
                 // The user may have been removed since the first token.
                 if !self.has_valid_user() {
@@ -395,7 +396,7 @@ fn refused(reaction: Reaction) -> Ended {
     }
 }
 
-/// Ends the connections of users that were removed, whenever some were.
+/// Ends the connections whose credentials a change of users or settings has invalidated.
 pub fn end_revoked(state: std::sync::Arc<BrokerState>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
@@ -405,10 +406,10 @@ pub fn end_revoked(state: std::sync::Arc<BrokerState>) -> BoxFuture<'static, ()>
                 () = state.users_removed.notified() => {}
             }
             let image = state.image();
-            let users = &image.security().users;
+            let (settings, users) = (state.settings().clone(), &image.security().users);
             for connection in state.clients.all() {
                 let is_gone = match &*connection.login.lock() {
-                    Some(login) => !users.is_valid(login),
+                    Some(login) => !is_login_valid(&settings, users, login),
                     None => false,
                 };
                 if is_gone {

@@ -70,7 +70,7 @@ pub(super) async fn show(client: &Client, as_json: bool) -> Result<()> {
     let (person, groups) = (profile.person(), profile.groups());
     if as_json {
         return connection::print_json(
-            &json!({ "principal": principal, "person": person, "groups": groups, "super_user": is_super }),
+            &json!({ "principal": principal, "person": person, "groups": groups, "groups_unknown": profile.has_unknown_groups(), "super_user": is_super }),
         );
     }
     let person = person.map(|name| format!(" ({name})")).unwrap_or_default();

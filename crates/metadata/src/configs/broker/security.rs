@@ -71,12 +71,17 @@ settings! {
     /// certificate users. ACLs and super.users must use the prefixed name. All nodes need the same value.
     dlog_oauthbearer_user_prefix: String = ("dlog.oauthbearer.user.prefix", Some(""), By(check_user_prefix), OnReload);
 
+    /// Users that a token may name although they have a password, for example during a migration to tokens; * allows
+    /// all. If client certificates are enabled and no prefix is set, super users must be listed too. All nodes need the
+    /// same value.
+    dlog_oauthbearer_shared_users: Vec<String> = ("dlog.oauthbearer.shared.users", None, Any, OnReload);
+
     /// Token claim that lists the user's groups, such as groups or realm_access.roles. ACLs and super.users refer to
     /// them as Group:NAME. All nodes need the same value.
     dlog_oauthbearer_groups_claim: Option<String> = ("dlog.oauthbearer.groups.claim", None, Any, OnReload);
 
-    /// Whether tokens without groups are rejected. Otherwise, a client can evade a group's DENY rules by omitting the
-    /// groups scope.
+    /// Whether tokens without groups are rejected. Otherwise, a token without the groups claim is denied whatever any
+    /// group is denied.
     dlog_oauthbearer_groups_required: bool = ("dlog.oauthbearer.groups.required", Some("false"), Any, OnReload);
 
     /// Issuer of the OpenID Connect provider with which people sign in to the console. Support for hosted identity

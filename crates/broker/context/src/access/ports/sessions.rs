@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::tokens::check_groups;
+use crate::access::tokens::check_identity;
 use crate::state::BrokerState;
 
 /// Longest wait of a login until the other nodes have a new key.
@@ -100,7 +100,7 @@ impl NodeSessions {
         }
         let profile = match token {
             // An earlier release has begun the session, and has read no groups.
-            None if values.groups_claim().is_none() => Profile::default(),
+            None if values.groups_claim().is_none() => Profile::of_unknown_groups(),
             Some(token) if token.rules == rules(values, is_sign_on) => match token.profile {
                 SessionProfile::Inline(profile) => profile,
                 SessionProfile::Digest(digest) => {
@@ -109,8 +109,9 @@ impl NodeSessions {
             },
             _ => return None,
         };
-        check_groups(values, &image.security().acls, &profile).ok()?;
-        Some(Identity { login, profile })
+        let identity = Identity { login, profile };
+        check_identity(&settings, &image, &identity).ok()?;
+        Some(identity)
     }
 }
 
