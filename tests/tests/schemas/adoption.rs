@@ -47,7 +47,7 @@ fn another_registry_keeps_its_topic_until_the_adoption() {
         [json!({"subjects": 2, "versions": 2, "ids": 1, "disputed": [{"context": ".", "id": 4}]})]
     );
     let refusal = write_foreign(cli, "C", 5).unwrap_err().to_string();
-    assert!(refusal.contains("dlog-expected-offset"), "{refusal}");
+    assert!(refusal.contains("built-in schema registry"), "{refusal}");
     assert_eq!(registry.register("D", &record("D", &[])), 5);
     assert_eq!(registry.get("/schemas/ids/4")["schema"], sorted("A"));
 }

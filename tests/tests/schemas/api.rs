@@ -40,9 +40,91 @@ fn only_a_change_creates_the_topic() {
             .contains("registered version 1 of a with the id 1")
     );
     // A new topic is a new registry.
+    cli.run(&RELEASE).unwrap();
     cli.run(&["topic", "delete", "_schemas"]).unwrap();
     registry.refused("GET /schemas/ids/1", NONE, 40403);
     assert_eq!(registry.register("b", &record("B", &[])), 1);
+}
+
+/// Ends the registry's ownership of its topic.
+const RELEASE: [&str; 5] = [
+    "topic",
+    "alter",
+    "_schemas",
+    "--reset",
+    "dlog.append.condition",
+];
+
+#[test]
+fn no_client_can_make_the_registry_reuse_an_id() {
+    let (_dir, server, registry) = start();
+    let cli = Cli::new(server.kafka);
+    assert_eq!(registry.register("a", &record("A", &[])), 1);
+    for line in [
+        "topic delete _schemas",
+        "topic alter _schemas --partitions 2",
+        "topic alter _schemas --config cleanup.policy=delete",
+        "topic alter _schemas --config retention.ms=1",
+        "topic alter _schemas --reset cleanup.policy",
+        "topic alter _schemas --reset cleanup.policy --reset dlog.append.condition",
+    ] {
+        let error = cli.run(&Vec::from_iter(line.split(' '))).unwrap_err();
+        assert!(
+            error.to_string().contains(&RELEASE.join(" ")),
+            "{line}: {error}"
+        );
+    }
+    let tombstone = json!({
+        "key": r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#,
+        "value": null,
+    });
+    let produce = [
+        "produce",
+        "_schemas",
+        "--input",
+        "json",
+        "--header",
+        "dlog-expected-offset=1",
+    ];
+    let error = cli
+        .run_with(&produce, tombstone.to_string().as_bytes())
+        .unwrap_err();
+    assert!(error.to_string().contains("written directly"), "{error}");
+    cli.run(&[
+        "topic",
+        "delete-records",
+        "_schemas",
+        "--before",
+        "end",
+        "--execute",
+    ])
+    .unwrap_err();
+    // The topic has its own cleanup policy, so the cluster's defaults do not apply.
+    cli.run(&[
+        "config",
+        "set",
+        "log.cleanup.policy=delete",
+        "log.retention.ms=1",
+    ])
+    .unwrap();
+    let topic = cli.run(&["topic", "describe", "_schemas"]).unwrap();
+    assert!(topic.contains("compact"), "{topic}");
+    cli.run(&[
+        "topic",
+        "alter",
+        "_schemas",
+        "--config",
+        "segment.ms=86400000",
+    ])
+    .unwrap();
+    assert_eq!(registry.register("b", &record("B", &[])), 2);
+
+    // Releasing the topic can be undone.
+    cli.run(&RELEASE).unwrap();
+    registry.refused("POST /subjects/c/versions", &record("C", &[]), 42205);
+    cli.run(&["schema", "adopt", "--yes"]).unwrap();
+    cli.run(&["topic", "delete", "_schemas"]).unwrap_err();
+    assert_eq!(registry.register("c", &record("C", &[])), 3);
 }
 
 #[test]

@@ -50,7 +50,7 @@ async fn grow(
     validate_only: bool,
 ) -> Result<(), TopicError> {
     rights.check(Operation::Alter, Resource::topic(&topic.name))?;
-    internal_topics::refuse(&topic.name, "get more partitions")?;
+    internal_topics::refuse(rights.image(), &topic.name, "get more partitions")?;
     let replicas = |assignment: &CreatePartitionsAssignment| -> Vec<i32> {
         assignment.broker_ids.iter().map(|id| id.0).collect()
     };

@@ -7,6 +7,7 @@ use dlog_broker_coordinators::internal_topics::is_internal;
 use dlog_broker_node::error::storage_error_code;
 use dlog_broker_node::partitions::{TopicRef, Waiting};
 use dlog_metadata::configs::topic::is_deletion_protected;
+use dlog_metadata::schemas_topic;
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
@@ -132,8 +133,9 @@ fn delete_before(
     partition.check_leader(-1)?;
     let image = state.image();
     let known = image.topic_by_id(hosted.id);
-    if known.is_some_and(|topic| is_deletion_protected(&topic.configs))
-        || !hosted.settings.load().log.cleanup.delete
+    if known.is_some_and(|topic| {
+        is_deletion_protected(&topic.configs) || schemas_topic::is_protected(&image, topic)
+    }) || !hosted.settings.load().log.cleanup.delete
         || image.mirrored(hosted.id).is_some()
     {
         return Err(ResponseError::PolicyViolation);

@@ -122,7 +122,7 @@ fn find(
     if asked.name.is_none() {
         rights.check_cluster_or_topic(Operation::Delete, &topic.name)?;
     }
-    internal_topics::refuse(&topic.name, "be deleted")?;
+    internal_topics::refuse(image, &topic.name, "be deleted")?;
     deletion::check_unprotected(topic)?;
     Ok(topic.clone())
 }

@@ -3,12 +3,14 @@
 //! Clients can read them and change their settings. They cannot write to them, delete them, delete records of them or add
 //! partitions: coordinators would read foreign records as commits, or would no longer find what they wrote. Such a topic always
 //! gets the settings that its coordinator needs, also when a client creates it.
+//!
+//! The same restrictions apply to the topic of the schema registry while it is [protected](schemas_topic::is_protected).
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use dlog_broker_cluster::plan::{NewTopic, TopicError};
-use dlog_metadata::ConfigResource;
+use dlog_metadata::{ConfigResource, MetadataImage, schemas_topic};
 use dlog_security::{AccessMode, Principal};
 use kafka_protocol::ResponseError;
 
@@ -57,12 +59,39 @@ pub fn is_closed_to(
     mode == AccessMode::On || client_id != Some(writer)
 }
 
-/// Refuses an operation of clients on a topic of coordinators; `operation` completes "… cannot". The probe's topic has no state: once
-/// the probe is turned off, it may be deleted.
+/// Whether a caller may not write to the topic, because it contains the schemas of the built-in registry. Only that registry may.
+/// While ACLs are not enforced, its client id identifies it.
+pub fn is_reserved_for_registry(
+    image: &MetadataImage,
+    caller: &Principal,
+    client_id: Option<&str>,
+    topic: &str,
+) -> bool {
+    let is_registry = || {
+        client_id == Some(schemas_topic::CLIENT_ID)
+            && (*caller == Principal::Node || image.security().mode != AccessMode::On)
+    };
+    has_protected_schemas(image, topic) && !is_registry()
+}
+
+fn has_protected_schemas(image: &MetadataImage, topic: &str) -> bool {
+    let is_protected = |topic: &Arc<_>| schemas_topic::is_protected(image, topic);
+    topic == schemas_topic::NAME && image.topic(topic).is_some_and(is_protected)
+}
+
+/// Rejects an operation of clients on the topic of a coordinator or of the registry; `operation` completes "… cannot". The probe's
+/// topic has no state: once the probe is turned off, it may be deleted.
 ///
 /// # Errors
 /// `INVALID_TOPIC_EXCEPTION`.
-pub fn refuse(topic: &str, operation: &str) -> Result<(), TopicError> {
+pub fn refuse(image: &MetadataImage, topic: &str, operation: &str) -> Result<(), TopicError> {
+    if has_protected_schemas(image, topic) {
+        let message = schemas_topic::rejection(operation);
+        return Err(TopicError::new(
+            ResponseError::InvalidTopicException,
+            message,
+        ));
+    }
     if !ALL.contains(&topic) {
         return Ok(());
     }

@@ -300,7 +300,10 @@ async fn a_foreign_topic_needs_read_and_an_owned_one_needs_alter_on_the_cluster(
         let error = result.unwrap_err().to_string();
         assert!(error.contains("access to the topic is denied"), "{error}");
     }
-    write_directly(admin, Some(1)).await.unwrap();
+    let error = write_directly(admin.clone(), Some(1)).await.unwrap_err();
+    assert!(error.to_string().contains("written directly"), "{error}");
+    admin.change_settings(topic, &off).await.unwrap();
+    admin.delete_topic("_schemas").await.unwrap();
 }
 
 /// Two of the nodes do not lead `_schemas`, and the listener of its leader would ask them for a login.

@@ -2,7 +2,7 @@
 
 use dlog_broker_node::tiering;
 use dlog_metadata::configs::{ConfigError, check_topic_config};
-use dlog_metadata::{ConfigResource, MetadataRecord};
+use dlog_metadata::{ConfigResource, MetadataRecord, schemas_topic};
 use kafka_protocol::ResponseError;
 
 use super::mirrored::{MIRRORED_SETTINGS, check_not_mirrored, refusal};
@@ -45,15 +45,22 @@ impl Planner<'_> {
         }
     }
 
-    /// As [`Planner::topic_settings`], for a client. A mirrored topic keeps the settings and the records of its source.
+    /// As [`Planner::topic_settings`], for a client. A mirrored topic keeps the settings and the records of its source, and
+    /// the registry's topic keeps its schemas.
     pub(super) fn configure_topic(
         &self,
         name: &str,
         changes: &[(String, Option<String>)],
     ) -> Result<Vec<MetadataRecord>, TopicError> {
         let topic = self.image.topic(name).ok_or_else(|| unknown_topic(name))?;
+        let after = changed(Some(&topic.configs), changes);
+        if schemas_topic::is_protected(self.image, topic)
+            && let Some(setting) = schemas_topic::forbidden_change(&topic.configs, &after)
+        {
+            let message = schemas_topic::rejection(&format!("get this value of {setting}"));
+            return Err(TopicError::new(ResponseError::InvalidConfig, message));
+        }
         if let Some(mirrored) = self.image.mirrored(topic.id) {
-            let after = changed(Some(&topic.configs), changes);
             let optional = mirrored.seen.optional_settings.iter().map(String::as_str);
             let mut copied = optional.chain(MIRRORED_SETTINGS);
             if copied.any(|name| after.get(name) != topic.configs.get(name)) {

@@ -3,10 +3,10 @@
 use dlog_broker_cluster::plan::mirrored::check_not_mirrored;
 use dlog_broker_context::Context;
 use dlog_broker_context::access::Rights;
-use dlog_broker_coordinators::internal_topics::is_closed_to;
+use dlog_broker_coordinators::internal_topics::{is_closed_to, is_reserved_for_registry};
 use dlog_broker_node::partitions::HostedTopic;
-use dlog_metadata::MetadataImage;
 use dlog_metadata::mirror::MirrorState;
+use dlog_metadata::{MetadataImage, schemas_topic};
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
@@ -78,6 +78,13 @@ impl<'a> Refusals<'a> {
             return Some(refusal);
         }
         let name = &*hosted?.name;
+        if is_reserved_for_registry(self.rights.image(), caller.principal(), client_id, name) {
+            let message = schemas_topic::rejection("be written directly");
+            return Some(BatchRefusal::new(
+                ResponseError::InvalidTopicException,
+                message,
+            ));
+        }
         is_closed_to(caller.principal(), client_id, self.rights.mode(), name).then(|| {
             let message = format!("Cannot append to internal topic {name}");
             BatchRefusal::new(ResponseError::InvalidTopicException, message)
