@@ -690,6 +690,30 @@ async fn a_restart_goes_on_with_transactions_as_they_were() {
     assert_eq!(asked.fetch_offset("g", "t", true).await, (7, 0));
 }
 
+/// After an abort, librdkafka sends new records with the sequence numbers of a batch whose response it has not received.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_number_of_an_aborted_transaction_fails_the_next_one() {
+    let connect = async |server: Server| TestedServer {
+        client: server.client().await,
+        server: Some(server),
+    };
+    let mut asked = connect(start().await).await;
+    asked.topic("t").await;
+    let me = asked.init(4, "id").await;
+    assert_eq!(asked.add(3, "id", me, "t").await, 0);
+    assert_eq!(asked.produce(9, Some("id"), me, 0, "t").await, 0);
+    assert_eq!(asked.end(4, "id", me, false).await.0, 0);
+    assert_eq!(asked.add(3, "id", me, "t").await, 0);
+    let unknown = ResponseError::UnknownProducerId.code();
+    assert_eq!(asked.produce(9, Some("id"), me, 0, "t").await, unknown);
+
+    // The next batch opens the transaction in the log. Its own retry is still a duplicate.
+    assert_eq!(asked.produce(9, Some("id"), me, 1, "t").await, 0);
+    let mut asked = connect(asked.server.unwrap().restart().await).await;
+    assert_eq!(asked.produce(9, Some("id"), me, 0, "t").await, unknown);
+    assert_eq!(asked.produce(9, Some("id"), me, 1, "t").await, 0);
+}
+
 /// A batch is appended only after its partition was added to the transaction, even if this node gets the partition while the
 /// coordinator adds the others.
 #[tokio::test(flavor = "multi_thread")]

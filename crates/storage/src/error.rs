@@ -12,8 +12,6 @@ use crate::record::RecordError;
 pub type Result<T, E = StorageError> = std::result::Result<T, E>;
 
 /// An error of the storage engine.
-///
-/// Programs match on it without a wildcard, so it gets no new variant: what is new is a [`RecordError`].
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// A file-system call failed, and with it the operation that needed it.
@@ -93,6 +91,17 @@ pub enum StorageError {
         got: i32,
         /// Sequence expected.
         expected: i32,
+    },
+    /// A transactional batch has a sequence number that the producer used before its last end marker. The batch is either a late
+    /// retry or contains new records, so it is neither appended nor acknowledged.
+    #[error(
+        "producer {producer_id} sent sequence {got}, which it used in a transaction that has ended: abort this transaction, and send its records again"
+    )]
+    ReusedSequence {
+        /// Producer id.
+        producer_id: i64,
+        /// Sequence received.
+        got: i32,
     },
     /// A producer with a newer epoch exists: the sender is a zombie (KIP-98).
     #[error("producer {producer_id} has epoch {got} but epoch {current} is current: it is fenced")]

@@ -107,6 +107,8 @@ pub fn storage_error_code(error: &StorageError) -> ResponseError {
         StorageError::Record(error) => record_error_code(error),
         StorageError::TooLarge { .. } => ResponseError::RecordListTooLarge,
         StorageError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
+        // Clients abort the transaction and get a new epoch. For librdkafka, a sequence that is out of order would be fatal.
+        StorageError::ReusedSequence { .. } => ResponseError::UnknownProducerId,
         StorageError::ProducerFenced { .. } => ResponseError::InvalidProducerEpoch,
         StorageError::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
         StorageError::InvalidTxnState { .. } => ResponseError::InvalidTxnState,

@@ -161,6 +161,22 @@ impl ProducerState {
         older.find(|sent| sent.is_repeated_by(header)).copied()
     }
 
+    /// The remembered batch that contains a sequence number.
+    pub(crate) fn containing(&self, sequence: i32) -> Option<SentBatch> {
+        let mut batches = self.older().iter().copied().chain(self.newest());
+        batches
+            .find(|sent| distance(sequence, sent.last_sequence) <= sent.offset_delta.unsigned_abs())
+    }
+
+    /// Keeps [`Self::find_forgotten`] from recognising batches before the open transaction. Call it after each of its batches.
+    pub(crate) fn forget_before(&mut self, transaction_start: i64) {
+        if let Some(older) = &mut self.older
+            && older.batches[0].base_offset() <= transaction_start
+        {
+            older.seen_from = older.batches[0].first_sequence();
+        }
+    }
+
     /// Whether a batch was surely appended, and so long ago that its offsets are forgotten. Returns an offset behind it.
     pub(crate) fn find_forgotten(&self, header: &BatchHeader) -> Option<i64> {
         /// Because sequence numbers wrap around, a batch that is further behind than this may be ahead instead.

@@ -7,7 +7,8 @@
 //! recording the batches that it reads.
 //!
 //! Invariants: at most [`WINDOW`] batches are remembered per producer; producer epoch and coordinator epoch
-//! never decrease; a producer with an open transaction is never forgotten.
+//! never decrease; a producer with an open transaction is never forgotten; a transactional batch is a duplicate
+//! only of a batch in the open transaction.
 
 mod entry;
 mod expiration;
@@ -158,7 +159,7 @@ impl ProducerStates {
                 return Ok(Verdict::Append);
             }
             // Its state may have expired, so accept any sequence number, as Kafka does.
-            self.check_verifying(header, true)?;
+            self.check_verifying(header)?;
             return Ok(Verdict::Append);
         };
         if header.producer_epoch < state.epoch() {
@@ -173,6 +174,20 @@ impl ProducerStates {
         }
         let mut expected = 0;
         if header.producer_epoch == state.epoch() {
+            // librdkafka reuses the sequence numbers of unacknowledged batches after an abort, with the same epoch.
+            let has_ended = |offset: i64| {
+                let open = || self.open.get(producer_id);
+                header.is_transactional() && open().is_none_or(|open| offset < open.first_offset)
+            };
+            if header.is_transactional()
+                && let Some(sent) = state.containing(header.base_sequence)
+                && has_ended(sent.base_offset())
+            {
+                return Err(StorageError::ReusedSequence {
+                    producer_id,
+                    got: header.base_sequence,
+                });
+            }
             if let Some(sent) = state.find(header) {
                 return Ok(Verdict::Duplicate {
                     base_offset: sent.base_offset(),
@@ -180,13 +195,14 @@ impl ProducerStates {
                     timestamp_ms: sent.timestamp_ms,
                 });
             }
-            if let Some(before) = state.find_forgotten(header) {
+            if let Some(before) = state.find_forgotten(header)
+                && !has_ended(before - 1)
+            {
                 return Ok(Verdict::Forgotten { before });
             }
             // -1 stands for no batch under this epoch, and is followed by 0.
             expected = next_sequence(state.last_sequence());
         }
-        self.check_verifying(header, state.last_sequence() < 0)?;
         if header.base_sequence != expected {
             return Err(StorageError::OutOfOrderSequence {
                 producer_id,
@@ -208,13 +224,14 @@ impl ProducerStates {
 
     /// Refuses batches that would overtake the first ones of a transaction, which wait for the
     /// coordinator's answer. The first batch of a new epoch must have sequence 0, even if the producer's
-    /// state has expired.
-    fn check_verifying(&self, header: &BatchHeader, is_first: bool) -> Result<()> {
+    /// state has expired. A known producer needs only its sequence numbers: a late retry would lower the
+    /// guard's lowest sequence, and fail the next transaction.
+    fn check_verifying(&self, header: &BatchHeader) -> Result<()> {
         let Some(verifying) = self.verifying.get(header.producer_id) else {
             return Ok(());
         };
         let (got, lowest) = (header.base_sequence, verifying.lowest_sequence);
-        let expected = match verifying.epoch_bumps && is_first {
+        let expected = match verifying.epoch_bumps {
             true if got != 0 => 0,
             _ if got > lowest => lowest,
             _ => return Ok(()),
@@ -307,20 +324,23 @@ impl ProducerStates {
         if !header.has_producer_id() || header.is_control() {
             return;
         }
+        let transaction_start = header.is_transactional().then(|| {
+            let open = Open {
+                first_offset: header.base_offset,
+                place: Some(place),
+                started_ms: now_ms,
+            };
+            self.verifying.end(header.producer_id);
+            self.open.begin(header.producer_id, open)
+        });
         let state = self.entry(header);
         if header.base_sequence >= 0 {
             state.push(SentBatch::of(header));
         } else {
             state.note_unsequenced(header.last_offset(), header.max_timestamp);
         }
-        if header.is_transactional() {
-            let open = Open {
-                first_offset: header.base_offset,
-                place: Some(place),
-                started_ms: now_ms,
-            };
-            self.open.begin(header.producer_id, open);
-            self.verifying.end(header.producer_id);
+        if let Some(start) = transaction_start {
+            state.forget_before(start);
         }
     }
 

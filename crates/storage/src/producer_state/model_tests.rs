@@ -37,6 +37,7 @@ enum Answer {
     Duplicate(i64, i64),
     /// A duplicate of a batch that left the window.
     Forgotten,
+    Reused,
     Fenced,
     CoordinatorFenced,
     OutOfOrder(i32),
@@ -62,13 +63,14 @@ impl Model {
         batches
     }
 
-    /// Whether each record of a batch was appended under the current epoch.
+    /// Whether each record of a batch was appended under the current epoch, and in the open transaction if it needs one.
     fn has_all_of(&self, header: &BatchHeader) -> bool {
         let events = &self.events[&header.producer_id];
         let has = |sequence: i32| {
             events.iter().any(|event| match event {
                 Event::Batch(sent) => {
                     sent.producer_epoch == header.producer_epoch
+                        && !self.has_ended(sent, header)
                         && (0..=sent.last_offset_delta)
                             .any(|at| add_to_sequence(sent.base_sequence, at) == sequence)
                 }
@@ -76,6 +78,12 @@ impl Model {
             })
         };
         (0..=header.last_offset_delta).all(|at| has(add_to_sequence(header.base_sequence, at)))
+    }
+
+    /// Whether `sent` precedes the transaction that `header` belongs to.
+    fn has_ended(&self, sent: &BatchHeader, header: &BatchHeader) -> bool {
+        let start = self.open_since(header.producer_id);
+        header.is_transactional() && start.is_none_or(|start| sent.base_offset < start)
     }
 
     fn open_since(&self, id: i64) -> Option<i64> {
@@ -115,6 +123,15 @@ impl Model {
         let window = self.window(id);
         let mut expected = 0;
         if header.producer_epoch == epoch {
+            let is_reused = window.iter().any(|sent| {
+                let mut deltas = 0..=sent.last_offset_delta;
+                self.has_ended(sent, header)
+                    && deltas
+                        .any(|at| add_to_sequence(sent.base_sequence, at) == header.base_sequence)
+            });
+            if is_reused {
+                return Answer::Reused;
+            }
             let same = window.iter().find(|sent| {
                 sent.base_sequence == header.base_sequence
                     && sent.last_offset_delta == header.last_offset_delta
@@ -186,6 +203,7 @@ fn answer(verdict: Result<Verdict>) -> Answer {
             ..
         }) => Answer::Duplicate(base_offset, last_offset),
         Ok(Verdict::Forgotten { .. }) => Answer::Forgotten,
+        Err(StorageError::ReusedSequence { .. }) => Answer::Reused,
         Err(StorageError::ProducerFenced { .. }) => Answer::Fenced,
         Err(StorageError::CoordinatorFenced { .. }) => Answer::CoordinatorFenced,
         Err(StorageError::OutOfOrderSequence { expected, .. }) => Answer::OutOfOrder(expected),

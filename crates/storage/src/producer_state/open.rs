@@ -35,13 +35,13 @@ impl OpenTransactions {
         self.by_producer.get(&producer_id)
     }
 
-    /// Opens a producer's transaction, unless it is open.
-    pub(crate) fn begin(&mut self, producer_id: i64, open: Open) {
-        if let std::collections::hash_map::Entry::Vacant(slot) = self.by_producer.entry(producer_id)
-        {
+    /// Opens a producer's transaction, unless it is open. Returns its first offset.
+    pub(crate) fn begin(&mut self, producer_id: i64, open: Open) -> i64 {
+        let begun = self.by_producer.entry(producer_id).or_insert_with(|| {
             self.by_offset.insert(open.first_offset, producer_id);
-            slot.insert(open);
-        }
+            open
+        });
+        begun.first_offset
     }
 
     pub(crate) fn end(&mut self, producer_id: i64) -> Option<Open> {

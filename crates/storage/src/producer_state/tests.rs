@@ -119,6 +119,56 @@ fn repeats_are_told_from_gaps_and_zombies() {
 }
 
 #[test]
+fn a_batch_of_an_ended_transaction_has_no_duplicate() {
+    let is_reused = |states: &ProducerStates, batch| {
+        matches!(
+            states.check(&batch),
+            Err(StorageError::ReusedSequence { .. })
+        )
+    };
+    let mut states = ProducerStates::default();
+    let first = transactional(7, 1, 0, 0);
+    states.record(&first, PLACE, 5);
+    assert!(matches!(
+        states.check(&first),
+        Ok(Verdict::Duplicate { .. })
+    ));
+    end(&mut states, 7, 1, 1, false);
+    assert!(is_reused(&states, first));
+    let longer = BatchHeader {
+        last_offset_delta: 3,
+        ..first
+    };
+    assert!(is_reused(&states, longer));
+
+    // The next transaction has begun, and the log was reopened.
+    let second = transactional(7, 1, 1, 2);
+    states.begin_verification(7, 1, first.base_sequence, false);
+    assert_eq!(states.check(&second).unwrap(), Verdict::Append);
+    states.record(&second, PLACE, 5);
+    let snapshot = Snapshot {
+        states,
+        ..Snapshot::default()
+    };
+    let mut states = decode(&snapshot.encode()).unwrap().states;
+    assert!(is_reused(&states, first));
+    assert!(matches!(
+        states.check(&second),
+        Ok(Verdict::Duplicate { base_offset: 2, .. })
+    ));
+
+    // Both batches leave the window.
+    for sequence in 2..9 {
+        let offset = i64::from(sequence) + 1;
+        states.record(&transactional(7, 1, sequence, offset), PLACE, 5);
+        assert!(states.check(&first).is_err(), "after {sequence}");
+        assert!(states.check(&second).is_ok(), "after {sequence}");
+    }
+    end(&mut states, 7, 1, 10, true);
+    assert!(states.check(&second).is_err());
+}
+
+#[test]
 fn sequences_wrap_and_strangers_pass() {
     let mut states = ProducerStates::default();
     assert_eq!(
@@ -172,11 +222,8 @@ fn a_marker_that_raises_the_epoch_begins_the_sequences_anew() {
         Verdict::Append
     );
     assert!(matches!(
-        states.check(&transactional(7, 1, 0, 14)).unwrap(),
-        Verdict::Duplicate {
-            base_offset: 12,
-            ..
-        }
+        states.check(&transactional(7, 1, 0, 14)),
+        Err(StorageError::ReusedSequence { got: 0, .. })
     ));
 }
 

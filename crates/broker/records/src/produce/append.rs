@@ -27,7 +27,7 @@ use super::pending::{Pending, Target};
 use super::replicas::Liveness;
 use super::{
     ALL, Admission, BatchRefusal, Checked, Place, Refusals, Verdicts, check_batch, deposed_leader,
-    named, response,
+    named, response, transaction,
 };
 
 /// The decisions about a request that precede its first append.
@@ -225,6 +225,7 @@ impl Appender<'_> {
                 .then_some(self.now_ms),
         };
         let log = target.partition.log()?;
+        let is_transactional = transaction::contains(&batch.bytes);
         let result = match (batch.expected_offset, verification) {
             (None, None) => log.append_batches(batch.bytes, mode),
             (None, Some(guard)) => log.append_verified(batch.bytes, mode, *guard),
@@ -240,6 +241,9 @@ impl Appender<'_> {
                 Err(error) => Err(error),
             },
         };
+        if is_transactional && is_duplicate(&result) {
+            self.pending.doubt(target);
+        }
         let appended =
             result.map_err(|error| self.refuse(target, append_failed(target.partition, &error)))?;
         self.pending.add(target, log, &appended, self.acks);
@@ -271,6 +275,17 @@ impl Appender<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the log has taken a batch for the retry of one that it contains.
+fn is_duplicate(result: &Result<Appended, StorageError>) -> bool {
+    matches!(
+        result,
+        Ok(Appended {
+            duplicate: true,
+            ..
+        }) | Err(StorageError::Record(RecordError::DuplicateSequence { .. }))
+    )
 }
 
 /// Calls `append` at most once. Returns a retriable error for a batch that follows one that its connection must send again.

@@ -2,7 +2,8 @@
 //!
 //! A node that was paused or cut off may lead by old metadata, while its log lacks batches that its successor has acknowledged.
 //! The producer's next batch then looks out of order, which is fatal for librdkafka, or seems to expect an offset beyond the log's
-//! end. *Such a refusal is sent only after the controller has confirmed the leader epoch.*
+//! end. *Such a refusal is sent only after the controller has confirmed the leader epoch.* So is the acknowledgement of a
+//! transactional duplicate, because the log may lack the end marker after the original.
 
 use dlog_broker_cluster::Cluster;
 use dlog_broker_node::partitions::{Partition, PartitionKey};
@@ -16,7 +17,7 @@ use super::response::fail;
 pub(super) fn is_about_producers(code: ResponseError) -> bool {
     use ResponseError::{
         InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, OutOfOrderSequenceNumber,
-        TransactionAbortable,
+        TransactionAbortable, UnknownProducerId,
     };
     matches!(
         code,
@@ -25,10 +26,11 @@ pub(super) fn is_about_producers(code: ResponseError) -> bool {
             | InvalidTxnState
             | OutOfOrderSequenceNumber
             | TransactionAbortable
+            | UnknownProducerId
     )
 }
 
-/// A refusal that follows from the content of a replicated log.
+/// A result that follows from the content of a replicated log.
 pub(super) struct Doubt {
     place: Place,
     partition: PartitionKey,
@@ -47,7 +49,7 @@ impl Doubt {
     }
 }
 
-/// Replaces each refusal by a retriable one, unless its leader epoch is still the current one.
+/// Replaces each result by a retriable error, unless its leader epoch is still the current one.
 pub(super) async fn resolve(cluster: &Cluster, doubts: Vec<Doubt>, response: &mut ProduceResponse) {
     if doubts.is_empty() {
         return;

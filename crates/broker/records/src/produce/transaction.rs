@@ -70,6 +70,11 @@ fn sender(records: Option<&Bytes>) -> Option<Sender> {
     })
 }
 
+/// Whether a batch is part of a transaction.
+pub(super) fn contains(batch: &Bytes) -> bool {
+    sender(Some(batch)).is_some()
+}
+
 /// Whether a request has a batch that may be part of a transaction.
 pub(super) fn is_transactional(request: &ProduceRequest) -> bool {
     let partitions = request.topic_data.iter().flat_map(|t| &t.partition_data);
