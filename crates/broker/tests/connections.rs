@@ -196,3 +196,78 @@ async fn large_answers_to_pipelined_requests_come_whole_and_in_order() {
         assert_eq!(answer.topics.len(), 2);
     }
 }
+
+const REQUEST_MEMORY_BYTES: usize = 1 << 20;
+
+async fn start_with_little_request_memory() -> Server {
+    start_with(|config| {
+        config.set("queued.max.request.bytes", REQUEST_MEMORY_BYTES);
+    })
+    .await
+}
+
+/// A connection that announces a produce request of 50 MB, and sends only its first bytes.
+async fn stalled(server: &Server, sent_bytes: usize) -> Client {
+    let mut client = server.client().await;
+    let mut bytes = 50_000_000_u32.to_be_bytes().to_vec();
+    bytes.extend_from_slice(&[0, 0, 0, 9]);
+    bytes.resize(sent_bytes, 0);
+    client.stream.write_all(&bytes).await.unwrap();
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn producers_take_turns_when_their_requests_exceed_the_memory_limit() {
+    let server = start_with_little_request_memory().await;
+    let mut witness = server.client().await;
+    witness.topic("t").await;
+    witness.alter(2, "t", "max.message.bytes", "4000000").await;
+    let mut silent = Vec::new();
+    for _ in 0..8 {
+        silent.push(stalled(&server, 100).await);
+    }
+    let producers = (0..8).map(async |_| {
+        let mut client = server.client().await;
+        let mut requests = Vec::new();
+        for size in [40_000, 3_000_000, 10, 600_000, 20_000, 600_000] {
+            let request = produce_request("t", Uuid::nil(), 0, batch(&[&"v".repeat(size)]), -1);
+            requests.push(client.send(9, &request).await);
+        }
+        for id in requests {
+            let response = client.receive::<ProduceRequest>(9, id).await;
+            assert_eq!(Produced::of(&response).error, 0);
+        }
+        client
+    });
+    let _idle = futures_util::future::join_all(producers).await;
+    let state = server.broker.state();
+    let memory = state.connections.request_memory(&state.settings().clients);
+    until("idle connections to free their memory", || {
+        memory.used_bytes() == 0
+    })
+    .await;
+    assert!(state.connections.total() >= 17, "none was closed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_request_delays_only_large_requests_and_loses_its_memory() {
+    let server = start_with_little_request_memory().await;
+    let mut witness = server.client().await;
+    witness.topic("t").await;
+    let state = server.broker.state();
+    let memory = state.connections.request_memory(&state.settings().clients);
+    // One of them overdraws, and the other waits.
+    let mut first = stalled(&server, 100_000).await;
+    let mut second = stalled(&server, 100_000).await;
+    until("a connection to wait", || memory.waiting() == 1).await;
+    for size in [10, 600_000] {
+        let produced = witness.produce("t", 0, batch(&[&"v".repeat(size)])).await;
+        assert_eq!(produced.error, 0);
+    }
+    assert_eq!(memory.waiting(), 1);
+    tokio::select! {
+        is_closed = first.is_closed_by_server() => assert!(is_closed),
+        is_closed = second.is_closed_by_server() => assert!(is_closed),
+    }
+    until("the other connection to continue", || memory.waiting() == 0).await;
+}

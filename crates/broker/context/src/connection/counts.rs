@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use dlog_metadata::configs::broker::ClientValues;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::log_limit::LogLimit;
+use super::request_memory::RequestMemory;
 
 /// Most connections that wait for their end because of a quota. Further ones end at once.
 const MAX_THROTTLED: u32 = 256;
@@ -21,6 +22,7 @@ pub struct ConnectionCounts {
     most: u32,
     inner: Mutex<Counts>,
     last_id: AtomicU64,
+    request_memory: OnceLock<RequestMemory>,
     /// Places for the connections above `connection_creation_rate`.
     pub throttled: Arc<Semaphore>,
     /// Limits the log lines about refused connections.
@@ -65,10 +67,17 @@ impl ConnectionCounts {
             inner: Mutex::default(),
             throttled: Arc::new(Semaphore::new(MAX_THROTTLED.min(most / 8) as usize)),
             last_id: AtomicU64::default(),
+            request_memory: OnceLock::new(),
             refusals: LogLimit::default(),
             failed_logins: LogLimit::default(),
             failed_handshakes: LogLimit::default(),
         }
+    }
+
+    /// The memory for requests. Its limit does not change while the node runs.
+    pub fn request_memory(&self, settings: &ClientValues) -> &RequestMemory {
+        self.request_memory
+            .get_or_init(|| RequestMemory::new(settings.queued_max_request_bytes))
     }
 
     /// Counts one more connection from `address`, unless a limit is reached.

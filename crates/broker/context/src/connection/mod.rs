@@ -1,7 +1,7 @@
 //! The state of client connections, which handlers and operators can see. The code that serves them is in `dlog-broker-records`.
 //!
 //! [`ConnectionInfo`] describes one connection, with its bytes and topics (`usage`) and its last fetches (`fetches`). `registry` contains
-//! the open connections, `counts` enforces their limits, and `clients` lists them for operators.
+//! the open connections, `counts` and `request_memory` enforce their limits, and `clients` lists them for operators.
 
 pub mod clients;
 pub mod counts;
@@ -9,6 +9,7 @@ mod fetches;
 pub mod log_limit;
 pub mod refused_batches;
 pub(crate) mod registry;
+pub mod request_memory;
 mod request_time;
 pub mod usage;
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dlog_broker_cluster::message::OPERATOR_KEY;
+use dlog_broker_context::connection::request_memory::Reservation;
 use dlog_broker_context::connection::{ConnectionInfo, Next};
 use dlog_broker_context::reply::{Outcome, Reply};
 use dlog_broker_context::served::SERVED;
@@ -36,7 +37,7 @@ use super::backlog::Backlog;
 use super::frame::{FrameBuffer, FrameError};
 use super::login::{Beginning, LOGIN_TIMEOUT};
 use super::transport::Transport;
-use super::{outdated, request_quota, writer};
+use super::{memory, outdated, request_quota, writer};
 
 /// How long an idle connection keeps its empty receive buffer and its implicit fetch session. An active client sends its next
 /// request within this time.
@@ -54,6 +55,11 @@ pub enum Ended {
     /// Nothing arrived for too long.
     #[error("idle for too long")]
     Idle,
+    /// The client sent a large request too slowly, or the request waited too long.
+    #[error(
+        "its request held memory for too long while other connections waited for queued.max.request.bytes"
+    )]
+    HoldsMemory,
     /// The server stops.
     #[error("the server is stopping")]
     Shutdown,
@@ -123,12 +129,15 @@ pub(super) async fn serve(
     let backlog = Backlog::default();
     let writing = writer::run(&stream, queue, &backlog, &info, &state);
     let timer = pin!(tokio::time::sleep(KEEP_BUFFER));
+    let memory = state.connections.request_memory(&state.settings().clients);
     let mut reading = Reading {
         state: &state,
         stream: &stream,
         info: info.clone(),
         backlog: &backlog,
         buffer: FrameBuffer::default(),
+        memory: memory.reservation(),
+        is_node: matches!(beginning, Beginning::Node),
         timer,
         trusted: false,
         queued_since: None,
@@ -141,6 +150,8 @@ pub(super) async fn serve(
         ended = reading.run(replies, stop) => Ok(ended),
         result = &mut writing => Err(result.err().map_or(Ended::ByPeer, Ended::Write)),
     };
+    // The last replies may take long.
+    drop(reading);
     info.call_hook(Next::End);
     // The reading half has dropped its end of the queue. The writing half still sends the replies to all
     // requests that were executed.
@@ -168,7 +179,9 @@ pub(super) struct Reading<'a> {
     stream: &'a Transport,
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) backlog: &'a Backlog,
-    buffer: FrameBuffer,
+    pub(super) buffer: FrameBuffer,
+    pub(super) memory: Reservation<'a>,
+    is_node: bool,
     /// Ends a wait for bytes. All waits share it, because a timer is cheaper to postpone than to create.
     timer: Pin<&'a mut Sleep>,
     /// Whether a valid request has arrived. Until then less memory is reserved at once, and a smaller size limit holds for
@@ -204,7 +217,9 @@ impl Reading<'_> {
                 Ok(()) => {}
                 Err(ended) => return ended,
             }
+            self.end_request();
             if let Some(wait) = self.info.take_mute() {
+                self.release_before_wait();
                 self.state.metrics.muted(wait);
                 tokio::select! {
                     biased;
@@ -286,9 +301,13 @@ impl Reading<'_> {
             return Err(Ended::ByPeer);
         };
         let mut outcome = if may_wait(raw.api) {
+            self.release_before_wait();
+            let mut held = self.memory.take();
+            let has_memory = held.bytes() > 0;
             tokio::select! {
                 biased;
                 outcome = self.dispatch(raw) => outcome?,
+                () = async { Box::pin(memory::overstay(&mut held)).await }, if has_memory => return Err(Ended::HoldsMemory),
                 // Such a request may wait for minutes. Stop waiting when the server shuts down or the client
                 // has gone.
                 () = stop.cancelled() => return Err(Ended::Shutdown),
@@ -495,10 +514,14 @@ impl Reading<'_> {
             if let Some(frame) = self.buffer.take(limit)? {
                 return Ok(frame);
             }
-            match self
-                .stream
-                .try_read_buf(self.buffer.with_room(self.trusted))
-            {
+            let room = if self.is_node || is_pending {
+                self.buffer.with_room(self.trusted)
+            } else {
+                deadline += self.reserve_memory(stop).await?;
+                self.buffer
+                    .with_reserved_room(self.trusted, self.memory.bytes())
+            };
+            match self.stream.try_read_buf(room) {
                 Ok(1..) => tokio::task::consume_budget().await,
                 Ok(0) if self.buffer.is_empty() => return Err(Ended::ByPeer),
                 Ok(0) => return Err(FrameError::Truncated.into()),
@@ -508,6 +531,10 @@ impl Reading<'_> {
                     counted_bytes += new_bytes;
                     if !is_pending && let Some(time) = transfer.advance(new_bytes) {
                         deadline += time;
+                    }
+                    if self.memory.bytes() > 0 && !self.buffer.is_empty() {
+                        self.wait_with_memory(deadline, stop).await?;
+                        continue;
                     }
                     match self.wait_readable(deadline, stop).await {
                         // A worker sends nothing to a leader while it runs a job. Closing would release that job.
@@ -538,7 +565,7 @@ impl Reading<'_> {
         !self.trusted && self.buffer.head().is_some_and(is_refused)
     }
 
-    async fn wait_readable(
+    pub(super) async fn wait_readable(
         &mut self,
         deadline: Instant,
         stop: &CancellationToken,
@@ -567,6 +594,8 @@ impl Reading<'_> {
                         return Err(Ended::Idle);
                     }
                     self.buffer.shrink();
+                    // Only a connection without a partial request waits this long with a reservation.
+                    self.release_before_wait();
                     self.info.fetches.keep_implicit_session(None);
                     until = deadline;
                 }

@@ -17,6 +17,12 @@ const SMALL_READ: usize = 16 << 10;
 /// Most bytes to reserve at once for a large frame, once the connection has sent a valid request.
 const LARGE_READ: usize = 1 << 20;
 
+/// A frame up to this size needs no [reservation](super::memory).
+const SMALL_FRAME: usize = 32 << 10;
+
+/// The size of a buffer that holds any request of a client with default settings.
+pub(super) const ORDINARY_BUFFER_BYTES: usize = 2 * LARGE_READ;
+
 /// An idle connection keeps a buffer of at most this size.
 const KEEP_IDLE: usize = 4 << 10;
 
@@ -80,6 +86,52 @@ impl FrameBuffer {
         }
     }
 
+    /// Moves the buffered bytes into an allocation of their own size.
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
+    /// The size of the incomplete first frame, with its prefix.
+    pub(super) fn frame_bytes(&self) -> usize {
+        self.buffer.len() + self.missing()
+    }
+
+    /// The size to which the buffer must grow before the next read, if a large frame has filled `reserved_bytes`.
+    pub(super) fn next_size(&self, reserved_bytes: usize) -> Option<usize> {
+        let have = self.buffer.len();
+        if have < reserved_bytes.max(SMALL_READ) {
+            return None;
+        }
+        match self.frame_bytes() {
+            ..=SMALL_FRAME => None,
+            // Rounded up, so that later frames of a similar size fit.
+            frame_bytes @ ..=ORDINARY_BUFFER_BYTES => Some(frame_bytes.next_power_of_two()),
+            frame_bytes => Some(frame_bytes.min(ORDINARY_BUFFER_BYTES.max(2 * have))),
+        }
+    }
+
+    /// As [`Self::with_room`], but a large frame gets no more than `reserved_bytes`. [`Self::next_size`] must be `None`.
+    pub(super) fn with_reserved_room(
+        &mut self,
+        trusted: bool,
+        reserved_bytes: usize,
+    ) -> &mut BytesMut {
+        let (have, frame_bytes) = (self.buffer.len(), self.frame_bytes());
+        if frame_bytes <= SMALL_FRAME {
+            return self.with_room(trusted);
+        }
+        let allowed_bytes = reserved_bytes.max(SMALL_READ);
+        assert!(have < allowed_bytes, "a read needs a reservation");
+        let room = frame_bytes.min(allowed_bytes) - have;
+        if !self.buffer.try_reclaim(room) {
+            // `reserve` could allocate twice as much.
+            let mut larger = BytesMut::with_capacity(allowed_bytes);
+            larger.extend_from_slice(&self.buffer);
+            self.buffer = larger;
+        }
+        &mut self.buffer
+    }
+
     /// Reads the bytes that have arrived. Returns `Ok(false)` at the end of the stream, and the error
     /// `WouldBlock` if no bytes have arrived.
     ///
@@ -140,6 +192,29 @@ impl FrameBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_frame_reserves_memory_as_its_bytes_arrive() {
+        const LEN: u32 = 5 << 20;
+        let mut frames = FrameBuffer::default();
+        frames.with_room(true).extend_from_slice(&LEN.to_be_bytes());
+        let (mut reserved_bytes, mut steps) = (0, Vec::new());
+        while frames.take(LEN).unwrap().is_none() {
+            if let Some(bytes) = frames.next_size(reserved_bytes) {
+                steps.push((frames.size_bytes(), bytes));
+                reserved_bytes = bytes;
+            }
+            let buffer = frames.with_reserved_room(true, reserved_bytes);
+            assert!(buffer.capacity() <= reserved_bytes.max(SMALL_READ));
+            buffer.resize(buffer.capacity(), 7);
+        }
+        let expected = [
+            (SMALL_READ, 2 << 20),
+            (2 << 20, 4 << 20),
+            (4 << 20, (5 << 20) + 4),
+        ];
+        assert_eq!(steps, expected);
+    }
 
     #[test]
     fn a_frame_stays_in_place_once_its_size_is_known() {

@@ -43,6 +43,7 @@ impl Reading<'_> {
             return Err(Ended::Shutdown);
         }
         self.state.metrics.muted(delay.hold);
+        self.release_before_wait();
         let waited = tokio::select! {
             biased;
             () = self.info.stop.cancelled() => {

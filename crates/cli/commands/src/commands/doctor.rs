@@ -326,7 +326,7 @@ fn memory(limit_bytes: Option<u64>, buffer_bytes: u64) -> Finding {
             Level::Problem,
             format!("one large request can crash the server; raise it to at least {enough}"),
         ),
-        _ if buffer_bytes > limit / 4 * 3 => (
+        _ if buffer_bytes > limit / 8 * 7 => (
             Level::Warning,
             format!(
                 "the buffers can take {buffers}; raise it, or lower log.cleaner.dedupe.buffer.size and dlog.remote.*.buffer.bytes"

@@ -1,15 +1,18 @@
 //! The sizes of the large buffers, and the number of partitions, under a memory limit.
 //!
-//! *By default the buffers take less than three quarters of the limit, when all are in use at once.* The rest is for connections and
+//! *By default the buffers take less than seven eighths of the limit, when all are in use at once.* The rest is for connections and
 //! partitions, and for the page cache, which counts towards the limit too.
 
-use dlog_metadata::configs::broker::{BrokerValues, BudgetValues, RemoteValues, UpkeepValues};
+use dlog_metadata::configs::broker::{
+    BrokerValues, BudgetValues, ClientValues, RemoteValues, UpkeepValues,
+};
 use dlog_metadata::configs::{ConfigDef, StaticConfigs};
 
 use super::sources::{Given, Origin};
 
 /// The settings of the buffers, each with the divisor of its share of the limit, and its smallest size.
-const SHARES: [(&ConfigDef, u64, u64); 7] = [
+const SHARES: [(&ConfigDef, u64, u64); 8] = [
+    (&ClientValues::queued_max_request_bytes, 16, MIB),
     (&BudgetValues::dlog_share_cache_bytes, 64, MIB / 4),
     (&BudgetValues::dlog_share_windows_bytes, 64, MIB / 4),
     (&BudgetValues::dlog_write_buffer_bytes, 16, MIB),
@@ -63,7 +66,10 @@ pub fn total_bytes(settings: &StaticConfigs) -> u64 {
     let budgets = BudgetValues::given(settings);
     let write = budgets.dlog_write_buffer_bytes;
     let queues = budgets.dlog_share_cache_bytes + budgets.dlog_share_windows_bytes;
-    cleaner.saturating_add(write + queues + copy / 8 * 11 + read + restore / 2 * 3)
+    let requests = values.clients.queued_max_request_bytes;
+    cleaner
+        .saturating_add(requests)
+        .saturating_add(write + queues + copy / 8 * 11 + read + restore / 2 * 3)
 }
 
 #[cfg(test)]
@@ -124,7 +130,7 @@ mod tests {
     fn the_buffers_fit_into_each_limit() {
         for limit in (4..=14).map(|power| 1 << 20 << power) {
             let total = total_with(lowered(limit).collect());
-            assert!(total < limit / 4 * 3, "{total} of {limit}");
+            assert!(total < limit / 8 * 7, "{total} of {limit}");
         }
         assert!(lowered(2 << 30).all(|it| it.name.starts_with("dlog.share.")));
         assert_eq!(lowered(8 << 30).count(), 0);

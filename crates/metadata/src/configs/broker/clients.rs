@@ -15,6 +15,10 @@ settings! {
     /// Largest request accepted, in bytes.
     socket_request_max_bytes: u32 = ("socket.request.max.bytes", Some("104857600"), AtLeast(1), ReadOnly);
 
+    /// Memory for the client requests above 32 KiB that the node is reading or executing, in bytes; -1 is no limit. Further
+    /// requests wait. One request at a time may exceed it.
+    queued_max_request_bytes: u64 = ("queued.max.request.bytes", Some("67108864"), PositiveOrNoLimit, ReadOnly);
+
     /// Largest first message of a connection, in bytes, if it is not a request that the server supports.
     first_request_max_bytes: u32 = ("first.request.max.bytes", Some("65536"), AtLeast(1), ReadOnly);
 
