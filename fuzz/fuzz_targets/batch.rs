@@ -4,8 +4,7 @@
 
 use bytes::Bytes;
 use dlog_storage::record::{
-    Batch, BatchBuilder, Compression, DeepRules, Recompress, Record, detect_format,
-    recompress_with, v1,
+    Batch, BatchBuilder, Compression, Recompress, Record, detect_format, v1,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -38,13 +37,10 @@ fn check_batch(batch: &Batch) {
     let header = *batch.header();
     assert_eq!(header.total_bytes(), batch.bytes().len());
     let sound = batch.verify_crc().is_ok();
-    let rules = DeepRules {
-        max_uncompressed_bytes: LIMIT,
-        ..DeepRules::default()
-    };
-    let deep = batch.validate_deep(&rules);
+    let deep = batch.reader(LIMIT).and_then(|mut reader| reader.validate());
     let Ok(section) = batch.section(LIMIT) else {
-        assert!(deep.is_err(), "validated, but cannot be read");
+        let is_empty = batch.record_bytes().is_empty();
+        assert!(deep.is_err() || is_empty, "validated, but cannot be read");
         return;
     };
     assert!(section.bytes().len() <= LIMIT);
@@ -63,6 +59,7 @@ fn check_batch(batch: &Batch) {
         assert!(owned.offset > last, "offsets ascend");
         last = owned.offset;
     }
+    assert_eq!(deep, Ok(section.bytes().len()), "the stream differs");
     let records: Vec<Record> = section.into_records().map_while(Result::ok).collect();
     if sound && records.len() == header.record_count.max(0) as usize && !records.is_empty() {
         check_recompression(batch, &records);
@@ -77,9 +74,9 @@ fn check_recompression(batch: &Batch, records: &[Record]) {
             to,
             level: None,
             log_append_time_ms: None,
-            max_uncompressed_bytes: LIMIT,
+            max_batch_bytes: usize::MAX,
         };
-        let Ok(bytes) = recompress_with(batch, &how) else {
+        let Ok(bytes) = batch.reader(LIMIT).and_then(|mut it| it.recompress(&how)) else {
             continue;
         };
         let again = Batch::from_bytes(bytes).expect("what was built is a batch");

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dlog_storage::record::{Batch, Record};
+use dlog_env::records::read_records;
+use dlog_storage::record::{Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, Record};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -100,16 +101,44 @@ impl Fetched {
         self.next > self.from
     }
 
-    /// Takes the first batch out. Returns its records from the requested offset on.
+    /// Takes out the next records of the first batch, up to the one that reaches `max_bytes` in memory. Unlike
+    /// [`records`](Self::records), this never holds a whole decompressed batch. It is for servers, and must not run in a `LocalSet`.
     ///
     /// # Errors
     /// A batch that cannot be read.
-    pub fn take_batch(&mut self, topic: &str) -> Option<Result<Vec<Record>>> {
-        let mut rest = std::mem::take(&mut self.batches);
-        self.batches.push_back(rest.pop_front()?);
-        let records = self.records(topic).collect();
-        self.batches = rest;
-        Some(records)
+    pub fn take_records(&mut self, topic: &str, max_bytes: usize) -> Option<Result<Vec<Record>>> {
+        let batch = self.batches.pop_front()?;
+        let (mut records, mut size_bytes) = (Vec::new(), 0);
+        if batch.header().is_control() {
+            return Some(Ok(records));
+        }
+        let read = read_records(&batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, |reader| {
+            reader.skip_before(self.from)?;
+            while let Some(record) = reader.next_record()? {
+                if size_bytes >= max_bytes.max(1) {
+                    return Ok(Some(record.offset));
+                }
+                records.push(record.to_record(DEFAULT_MAX_UNCOMPRESSED_BYTES)?);
+                size_bytes += record.owned_bytes();
+            }
+            Ok(None)
+        });
+        match read {
+            Ok(Some(next_offset)) => {
+                self.from = next_offset;
+                self.batches.push_front(batch);
+            }
+            Ok(None) => {}
+            Err(source) => {
+                return Some(Err(ClientError::Record {
+                    topic: topic.to_owned(),
+                    partition: self.partition,
+                    offset: batch.header().base_offset,
+                    source,
+                }));
+            }
+        }
+        Some(Ok(records))
     }
 
     /// The records from the requested offset on. Each is decoded when the iterator reaches it.
@@ -406,5 +435,30 @@ impl Client {
             });
         }
         Ok(offsets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_storage::record::{BatchBuilder, Compression};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_batch_is_taken_in_pages_from_the_requested_offset_on() {
+        let mut builder = BatchBuilder::new().compression(Compression::Lz4, None);
+        (0..7).for_each(|_| builder.push(0, None, Some(&[0; 1000]), &[]).unwrap());
+        let mut fetched = Fetched {
+            partition: 0,
+            high_watermark: 7,
+            end: 7,
+            batches: [Batch::from_bytes(builder.build().unwrap()).unwrap()].into(),
+            from: 2,
+            next: 7,
+        };
+        let pages = std::iter::from_fn(|| fetched.take_records("t", 2000));
+        let offsets = pages.map(|page| Vec::from_iter(page.unwrap().iter().map(|it| it.offset)));
+        assert_eq!(Vec::from_iter(offsets), [vec![2, 3], vec![4, 5], vec![6]]);
+        assert!(fetched.has_moved());
     }
 }

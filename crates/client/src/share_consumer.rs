@@ -51,6 +51,9 @@ pub struct ShareConsumerConfig {
     pub max_wait: Duration,
     /// The source of the member id.
     pub random: Random,
+    /// Whether compressed batches are decoded as a stream, within the memory budget of the process. This is for a member inside a
+    /// server. It must not run in a `LocalSet`.
+    pub uses_decoding_budget: bool,
 }
 
 impl ShareConsumerConfig {
@@ -62,6 +65,7 @@ impl ShareConsumerConfig {
             max_bytes: 32 << 20,
             max_wait: Duration::from_millis(500),
             random: Random::System,
+            uses_decoding_budget: false,
         }
     }
 }

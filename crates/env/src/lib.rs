@@ -22,6 +22,7 @@ pub mod https;
 mod net;
 pub mod places;
 mod random;
+pub mod records;
 pub mod release;
 pub mod run_queue;
 mod system;

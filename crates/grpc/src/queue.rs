@@ -103,6 +103,7 @@ async fn serve(
     }
     let mut config = ShareConsumerConfig::new(start.group, start.topics);
     config.max_bytes = MAX_FETCH_BYTES;
+    config.uses_decoding_budget = true;
     let joined = ShareConsumer::join(Client::clone(&lease), config).await;
     let mut worker = Worker {
         member: joined.map_err(|error| status(&error, About::default()))?,

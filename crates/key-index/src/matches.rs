@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dlog_storage::record::{
-    Batch, BatchBuilder, BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, Header, RecordError,
-    RecordRef, add_to_sequence,
+    Batch, BatchBuilder, BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError, RecordRef,
+    add_to_sequence,
 };
 use dlog_storage::{AbortedTransaction, HashKey};
 use parking_lot::Mutex;
@@ -80,16 +80,7 @@ impl Match {
             .timestamp_type(header.timestamp_type())
             .producer(header.producer_id, header.producer_epoch, sequence)
             .transactional(header.is_transactional());
-        let headers = record.headers().map(|(key, value)| Header {
-            key: Bytes::copy_from_slice(key),
-            value: value.map(Bytes::copy_from_slice),
-        });
-        builder.push(
-            record.timestamp_ms,
-            record.key,
-            record.value,
-            &Vec::from_iter(headers),
-        )?;
+        builder.push_copy(record)?;
         Ok(Self {
             offset: record.offset,
             is_aborted,
@@ -132,31 +123,36 @@ impl Matches {
         if header.is_control() || (is_aborted && !query.includes_aborted) {
             return Ok(batch.bytes().len());
         }
-        let section = batch.section(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-        let mut records = VecDeque::new();
-        for record in section.refs() {
-            let record = record?;
-            if record.key != Some(&query.key)
+        let mut reader = batch.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+        let mut matching = VecDeque::new();
+        while let Some((record, key)) = reader.next_key()? {
+            if key != Some(&query.key)
                 || record.timestamp_ms > query.max_timestamp_ms
                 || !offsets.contains(&record.offset)
             {
                 continue;
             }
-            if records.len() == limits.records {
+            if matching.len() == limits.records {
                 self.is_cut = true;
                 if !query.is_newest_first {
                     break;
                 }
-                records.pop_front();
+                matching.pop_front();
             }
-            records.push_back(record);
+            matching.push_back(record.offset);
         }
-        for record in &records {
+        let read_bytes = reader.bytes_read();
+        reader.rewind();
+        for offset in matching {
             if !query.is_newest_first && self.is_full(limits, 0, 0) {
                 self.is_cut = true;
                 break;
             }
-            let found = Match::new(header, record, is_aborted)?;
+            reader.skip_before(offset)?;
+            let Some(record) = reader.next_record()? else {
+                break;
+            };
+            let found = Match::new(header, &record, is_aborted)?;
             self.bytes += found.batch.len();
             self.found.push_back(found);
             while query.is_newest_first
@@ -167,7 +163,7 @@ impl Matches {
                 (self.bytes, self.is_cut) = (self.bytes - oldest, true);
             }
         }
-        Ok(batch.bytes().len().max(section.bytes().len()))
+        Ok(batch.bytes().len().max(read_bytes))
     }
 
     /// Whether the limits are reached even without so many of the records and bytes.

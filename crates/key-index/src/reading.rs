@@ -130,14 +130,11 @@ fn check_sequence(log: &LogCore, run: &Coverage, header: &BatchHeader) -> Result
 /// Verifies a batch, and passes on the offset and the key of each record that has a key. Returns the uncompressed size in bytes.
 fn for_each_key(batch: &Batch, mut add: impl FnMut(i64, &[u8])) -> Result<usize, RecordError> {
     batch.verify_crc()?;
-    let section = batch.section(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-    if !batch.header().is_control() {
-        for record in section.refs() {
-            let record = record?;
-            if let Some(key) = record.key {
-                add(record.offset, key);
-            }
+    let mut reader = batch.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+    while let Some((record, key)) = reader.next_key()? {
+        if let Some(key) = key.filter(|_| !batch.header().is_control()) {
+            add(record.offset, key);
         }
     }
-    Ok(BATCH_HEADER_BYTES + section.bytes().len())
+    Ok(BATCH_HEADER_BYTES + reader.bytes_read())
 }

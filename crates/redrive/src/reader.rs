@@ -5,9 +5,8 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dlog_client::{Client, ClientError, ConsumerConfig, FetchAt, Fetched};
-use dlog_storage::record::{Batch, Header, Record, RecordError, RecordRef};
+use dlog_storage::record::{Batch, Record, RecordError};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
@@ -126,24 +125,15 @@ fn decode(topic: &str, fetched: &Fetched, start: i64) -> Result<Page, ClientErro
 impl Page {
     /// Adds the records of a batch. Breaks when the page is full.
     fn add(&mut self, batch: &Batch) -> Result<ControlFlow<()>, RecordError> {
-        for record in batch.section(MAX_BATCH_BYTES)?.refs() {
-            let record = record?;
-            if record.offset < self.offsets.start {
-                continue;
-            }
+        let mut reader = batch.reader(MAX_BATCH_BYTES)?;
+        reader.skip_before(self.offsets.start)?;
+        while let Some(record) = reader.next_record()? {
             if self.bytes >= PAGE_BYTES {
                 self.offsets.end = record.offset;
                 return Ok(ControlFlow::Break(()));
             }
-            let bytes = size_of::<Record>()
-                + record.encoded_bytes
-                + record.headers().count() * size_of::<Header>();
-            if bytes > MAX_BATCH_BYTES {
-                let bytes = bytes as u64;
-                return Err(RecordError::TooLarge { bytes });
-            }
-            self.bytes += bytes;
-            self.records.push(to_owned(&record));
+            self.records.push(record.to_record(MAX_BATCH_BYTES)?);
+            self.bytes += record.owned_bytes();
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -151,20 +141,6 @@ impl Page {
     fn record(&self, offset: i64) -> Option<Record> {
         let index = self.records.binary_search_by_key(&offset, |it| it.offset);
         self.records.get(index.ok()?).cloned()
-    }
-}
-
-fn to_owned(record: &RecordRef<'_>) -> Record {
-    let headers = record.headers().map(|(key, value)| Header {
-        key: Bytes::copy_from_slice(key),
-        value: value.map(Bytes::copy_from_slice),
-    });
-    Record {
-        offset: record.offset,
-        timestamp_ms: record.timestamp_ms,
-        key: record.key.map(Bytes::copy_from_slice),
-        value: record.value.map(Bytes::copy_from_slice),
-        headers: headers.collect(),
     }
 }
 

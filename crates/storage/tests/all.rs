@@ -26,6 +26,7 @@ mod power_loss;
 mod races;
 mod record_golden;
 mod record_properties;
+mod record_reader;
 mod record_v1;
 mod record_validate;
 mod released;

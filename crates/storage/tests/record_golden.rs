@@ -12,9 +12,22 @@ use std::process::Command;
 use bytes::Bytes;
 use dlog_storage::record::control::{ControlType, EndTxnMarker};
 use dlog_storage::record::{
-    Batch, BatchBuilder, BatchHeader, Compression, Header, NO_SEQUENCE, Record, RecordError,
-    TimestampType, crc32c, recompress,
+    Batch, BatchBuilder, BatchHeader, Compression, Header, NO_SEQUENCE, Recompress, Record,
+    RecordError, TimestampType, crc32c,
 };
+
+pub fn recompress(
+    batch: &Batch,
+    to: Compression,
+    level: Option<i32>,
+) -> Result<Bytes, RecordError> {
+    batch.reader(8 << 20)?.recompress(&Recompress {
+        to,
+        level,
+        log_append_time_ms: None,
+        max_batch_bytes: usize::MAX,
+    })
+}
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/batches")

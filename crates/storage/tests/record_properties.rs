@@ -5,12 +5,14 @@
 
 use bytes::Bytes;
 use dlog_storage::record::{
-    Batch, BatchBuilder, BatchHeader, Compression, DeepRules, Header, Record, RecordError,
-    TimestampType, detect_format, patch_base_offset_and_epoch, patch_max_timestamp, recompress, v1,
+    Batch, BatchBuilder, BatchHeader, Compression, Header, Record, RecordError, RecordRules,
+    TimestampType, detect_format, patch_base_offset_and_epoch, patch_max_timestamp, v1,
 };
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+
+use crate::record_golden::recompress;
 
 fn bytes(max: usize) -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..max).prop_map(Bytes::from)
@@ -88,11 +90,12 @@ fn read_anything(bytes: &Bytes) -> Option<Vec<Record>> {
     let mut rest = bytes.clone();
     let batch = Batch::split_first(&mut rest).ok()??;
     let _ = recompress(&batch, Compression::None, None);
-    let _ = batch.validate_deep(&DeepRules {
-        max_uncompressed_bytes: LIMIT,
-        ..DeepRules::default()
-    });
-    let section = batch.section(LIMIT).ok()?;
+    let streamed = batch.reader(LIMIT).and_then(|mut it| it.validate());
+    let Ok(section) = batch.section(LIMIT) else {
+        assert!(streamed.is_err() || batch.record_bytes().is_empty());
+        return None;
+    };
+    assert_eq!(streamed.is_ok(), section.refs().all(|it| it.is_ok()));
     let refs = section.refs().count();
     assert!(refs <= section.bytes().len());
     for record in section.refs().flatten() {
@@ -111,7 +114,7 @@ proptest! {
     ) {
         let bytes = build(7, codec, &records);
         let batch = Batch::from_bytes(bytes.clone()).unwrap();
-        let facts = batch.validate_deep(&DeepRules::default()).unwrap();
+        let facts = batch.reader(1 << 20).unwrap().check(&RecordRules::default()).unwrap();
         let latest = records.iter().map(|r| r.timestamp_ms).max().unwrap().max(-1);
         prop_assert_eq!(facts.max_timestamp_ms, latest);
         prop_assert_eq!(batch.header().max_timestamp, latest);

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)] // helpers outside #[test] functions use it, too
 
 use dlog_storage::record::{
-    Batch, BatchBuilder, Compression, DeepFacts, DeepRules, Fault, NO_TIMESTAMP, RecordError,
+    Batch, BatchBuilder, Compression, Fault, NO_TIMESTAMP, RecordError, RecordFacts, RecordRules,
     TimestampType, patch_max_timestamp,
 };
 
@@ -17,8 +17,16 @@ fn filled(builder: BatchBuilder) -> Batch {
     Batch::from_bytes(builder.build().unwrap()).unwrap()
 }
 
-fn check(builder: BatchBuilder) -> Result<DeepFacts, RecordError> {
-    filled(builder).validate_deep(&DeepRules::default())
+/// Returns the first violation as an error.
+fn validate(batch: &Batch, rules: &RecordRules) -> Result<RecordFacts, RecordError> {
+    batch.verify_crc()?;
+    batch.validate_from_producer()?;
+    let facts = batch.reader(1 << 20)?.check(rules)?;
+    facts.violations.first().cloned().map_or(Ok(facts), Err)
+}
+
+fn check(builder: BatchBuilder) -> Result<RecordFacts, RecordError> {
+    validate(&filled(builder), &RecordRules::default())
 }
 
 #[test]
@@ -26,10 +34,7 @@ fn facts() {
     for codec in Compression::ALL {
         let facts = check(BatchBuilder::new().compression(codec, None)).unwrap();
         assert_eq!(facts.max_timestamp_ms, 3_000);
-        assert_eq!(facts.offset_of_max_timestamp, 1);
-        let plain = filled(BatchBuilder::new()).bytes().len() - 61;
-        assert_eq!(facts.uncompressed_bytes, plain);
-        assert!(facts.largest_record_bytes < plain);
+        assert!(!facts.has_condition);
     }
 }
 
@@ -74,7 +79,7 @@ fn offsets_must_be_contiguous() {
     }
     let bytes = builder.build().unwrap();
     let batch = Batch::from_bytes(bytes.clone()).unwrap();
-    assert!(batch.validate_deep(&DeepRules::default()).is_err());
+    assert!(validate(&batch, &RecordRules::default()).is_err());
     // A compacted batch looks like this, so reading it is fine.
     assert_eq!(batch.records().unwrap().filter(Result::is_ok).count(), 2);
 
@@ -83,45 +88,45 @@ fn offsets_must_be_contiguous() {
     bytes[26] = 1;
     patch_max_timestamp(&mut bytes, TimestampType::CreateTime, 1).unwrap();
     let batch = Batch::from_bytes(bytes.into()).unwrap();
-    let error = batch.validate_deep(&DeepRules::default()).unwrap_err();
+    let error = validate(&batch, &RecordRules::default()).unwrap_err();
     assert!(matches!(error, RecordError::BadRecord { index: 1, .. }));
 }
 
 #[test]
 fn compacted_topics_need_keys() {
-    let rules = DeepRules {
+    let rules = RecordRules {
         require_keys: true,
-        ..DeepRules::default()
+        ..RecordRules::default()
     };
-    let error = filled(BatchBuilder::new())
-        .validate_deep(&rules)
-        .unwrap_err();
+    let error = validate(&filled(BatchBuilder::new()), &rules).unwrap_err();
     assert!(matches!(error, RecordError::BadRecord { index: 1, .. }));
     assert_eq!(error.fault(), Fault::Invalid);
 }
 
 #[test]
 fn timestamps_must_be_in_range() {
-    let rules = |timestamps_ms| DeepRules {
-        timestamps_ms: Some(timestamps_ms),
-        ..DeepRules::default()
+    let rules = |timestamps_ms| RecordRules {
+        timestamps_ms,
+        ..RecordRules::default()
     };
     let batch = filled(BatchBuilder::new());
-    assert!(batch.validate_deep(&rules(1_000..=3_000)).is_ok());
-    let error = batch.validate_deep(&rules(1_000..=2_999)).unwrap_err();
+    assert!(validate(&batch, &rules(1_000..=3_000)).is_ok());
+    let error = validate(&batch, &rules(1_000..=2_999)).unwrap_err();
     assert!(matches!(error, RecordError::BadTimestamp { index: 1, .. }));
     assert_eq!(error.fault(), Fault::Timestamp);
-    assert!(batch.validate_deep(&rules(1_001..=9_000)).is_err());
+    assert!(validate(&batch, &rules(1_001..=9_000)).is_err());
 
     let mut none = BatchBuilder::new();
     none.push(NO_TIMESTAMP, None, None, &[]).unwrap();
     let none = Batch::from_bytes(none.build().unwrap()).unwrap();
-    assert!(none.validate_deep(&rules(1_000..=2_000)).is_ok());
+    assert!(validate(&none, &rules(1_000..=2_000)).is_ok());
 
     let mut negative = BatchBuilder::new();
     negative.push(-2, None, None, &[]).unwrap();
     let negative = Batch::from_bytes(negative.build().unwrap()).unwrap();
-    let error = negative.validate_deep(&DeepRules::default()).unwrap_err();
+    // Kafka accepts times before 1970 too.
+    assert!(validate(&negative, &RecordRules::default()).is_ok());
+    let error = validate(&negative, &rules(1_000..=2_000)).unwrap_err();
     assert_eq!(error.fault(), Fault::Timestamp);
 }
 
@@ -131,15 +136,11 @@ fn damage_and_limits() {
     let mut bytes = batch.bytes().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     let damaged = Batch::from_bytes(bytes.into()).unwrap();
-    let error = damaged.validate_deep(&DeepRules::default()).unwrap_err();
+    let error = validate(&damaged, &RecordRules::default()).unwrap_err();
     assert!(matches!(error, RecordError::CrcMismatch { .. }));
     assert_eq!(error.fault(), Fault::Corrupt);
 
-    let rules = DeepRules {
-        max_uncompressed_bytes: 10,
-        ..DeepRules::default()
-    };
-    let error = batch.validate_deep(&rules).unwrap_err();
+    let error = batch.reader(10).unwrap().validate().unwrap_err();
     assert_eq!(error.fault(), Fault::TooLarge);
 }
 

@@ -4,7 +4,7 @@
 
 use dlog_metadata::schemas_topic::SchemaChecks;
 use dlog_security::Caller;
-use dlog_storage::record::RecordSection;
+use dlog_storage::record::Batch;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -41,13 +41,13 @@ pub trait SchemaRegistry: Send + Sync {
         &'a self,
         topic: &'a str,
         checks: SchemaChecks,
-        records: RecordSection,
+        batch: Batch,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<(i32, String)>, String>>;
 }
 
 /// The most compressed batches that a node keeps unpacked for their checks.
-const MAX_UNPACKED: usize = 8;
+const MAX_UNPACKED: usize = 16;
 
 /// Bounds the memory of the checks of all connections.
 pub struct UnpackedBatches(Semaphore);

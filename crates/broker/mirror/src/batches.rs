@@ -1,8 +1,14 @@
-//! Reads the batches that a source has sent for one partition. Pure.
+//! Reads the batches that a source has sent for one partition.
+//!
+//! A copy must keep the offsets of its source, so it cannot reject a batch as a leader does. It corrects a wrong largest timestamp.
+//! It keeps a batch with malformed records as it is, because stopping there would leave all later records without a copy.
 
 use bytes::{Bytes, BytesMut};
 use dlog_storage::planted::{self, is_planted};
-use dlog_storage::record::{Batch, Record, RecordError, legacy, patch_producer_id};
+use dlog_storage::record::{
+    Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError, TimestampType, legacy, patch_max_timestamp,
+    patch_producer_id,
+};
 
 /// Added to each producer id. Otherwise a producer here could get an id of the source, and its records would pass for duplicates.
 /// Restores add 2⁴⁸, so all ids stay distinct.
@@ -66,14 +72,16 @@ impl Answered {
 
     /// Checks the last batch of the log. Compaction on either side may have removed records, so only those that both have count.
     pub(super) fn compare(&self, last: &Batch) -> Result<(), Fault> {
-        let own: Vec<Record> = last.records()?.collect::<Result<_, _>>()?;
+        let own = last.header();
         for batch in &self.known {
-            for theirs in batch.records()? {
-                let theirs = theirs?;
-                let found = own.binary_search_by_key(&theirs.offset, |it| it.offset);
-                if found.is_ok_and(|at| own[at] != theirs) {
-                    return Err(Fault::Diverged(theirs.offset));
-                }
+            let theirs = batch.header();
+            let overlaps =
+                theirs.base_offset <= own.last_offset() && own.base_offset <= theirs.last_offset();
+            if overlaps
+                && !has_same_records(last, batch)
+                && let Some(offset) = first_difference(last, batch)?
+            {
+                return Err(Fault::Diverged(offset));
             }
         }
         Ok(())
@@ -94,12 +102,24 @@ impl Answered {
             || self.empty_until.is_some_and(|it| it > high_watermark)
     }
 
-    /// Joins the new batches, and gives them the producer ids that they have here.
-    pub(super) fn to_append(&self) -> Result<Bytes, Fault> {
+    /// Joins the new batches, and gives them the producer ids that they have here and the largest timestamps of their records.
+    /// `on_malformed` gets the base offset and the error of each batch whose records cannot be read.
+    pub(super) fn to_append(
+        &self,
+        mut on_malformed: impl FnMut(i64, RecordError),
+    ) -> Result<Bytes, Fault> {
         let mut bytes = BytesMut::with_capacity(self.new.iter().map(|it| it.bytes().len()).sum());
         for batch in &self.new {
             let begin = bytes.len();
             bytes.extend_from_slice(batch.bytes());
+            let header = batch.header();
+            match batch.max_record_timestamp(DEFAULT_MAX_UNCOMPRESSED_BYTES) {
+                Ok(max_ms) if max_ms == header.max_timestamp => {}
+                Ok(max_ms) => {
+                    patch_max_timestamp(&mut bytes[begin..], header.timestamp_type(), max_ms)?
+                }
+                Err(error) => on_malformed(header.base_offset, error),
+            }
             if batch.header().has_producer_id() {
                 let id = producer_id_here(batch.header().producer_id);
                 patch_producer_id(&mut bytes[begin..], id.ok_or(Fault::ProducerId)?)?;
@@ -107,6 +127,39 @@ impl Answered {
         }
         Ok(bytes.freeze())
     }
+}
+
+/// Whether two batches have the same records, judging by their bytes. This holds for malformed records too.
+fn has_same_records(own: &Batch, theirs: &Batch) -> bool {
+    let basis = |batch: &Batch| {
+        let header = batch.header();
+        let append_time = (header.timestamp_type() == TimestampType::LogAppendTime)
+            .then_some(header.max_timestamp);
+        (
+            header.base_offset,
+            header.base_timestamp,
+            header.attributes,
+            append_time,
+        )
+    };
+    basis(own) == basis(theirs) && own.record_bytes() == theirs.record_bytes()
+}
+
+/// The first offset at which both batches have a record, but not the same one.
+fn first_difference(own: &Batch, theirs: &Batch) -> Result<Option<i64>, RecordError> {
+    let mut own = own.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+    let mut theirs = theirs.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+    while let Some(record) = own.next_record()? {
+        if theirs.skip_before(record.offset)? == Some(record.offset)
+            && let Some(other) = theirs.next_record()?
+            && !((record.timestamp_ms, record.key, record.value)
+                == (other.timestamp_ms, other.key, other.value)
+                && record.headers().eq(other.headers()))
+        {
+            return Ok(Some(record.offset));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the id that a producer of the source has in the copy, unless it overflows.
@@ -171,6 +224,27 @@ mod tests {
         }
         assert!(matches!(compare(&[(6, "bx")]), Err(Fault::Diverged(7))));
         assert!(matches!(compare(&[(7, "cd")]), Err(Fault::Diverged(7))));
+    }
+
+    #[test]
+    fn a_wrong_largest_timestamp_is_corrected_and_a_malformed_batch_is_kept() {
+        let unset = batch(BatchBuilder::new().max_timestamp(-1), 0, "ab");
+        let mut malformed = batch(BatchBuilder::new(), 2, "c").to_vec();
+        // The length of the value.
+        malformed[66] = 100;
+        patch_max_timestamp(&mut malformed, TimestampType::CreateTime, 1).unwrap();
+        let sent = Bytes::from([&unset[..], &malformed].concat());
+        let mut reported = Vec::new();
+        let answered = Answered::read(sent.clone(), 0, 0).unwrap();
+        let copy = answered.to_append(|offset, _| reported.push(offset));
+        let right = batch(BatchBuilder::new(), 0, "ab");
+        assert_eq!(copy.unwrap(), [&right[..], &malformed].concat());
+        assert_eq!(reported, [2]);
+        // Neither counts as a divergence later.
+        let again = Answered::read(sent, 2, 3).unwrap();
+        for last in [right, malformed.into()] {
+            again.compare(&Batch::from_bytes(last).unwrap()).unwrap();
+        }
     }
 
     #[test]

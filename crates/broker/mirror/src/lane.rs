@@ -475,7 +475,15 @@ impl Lane {
         answered: &Answered,
         high_watermark: i64,
     ) -> Result<(), Setback> {
-        let (bytes, end) = (answered.to_append()?, self.log.log_end_offset());
+        let mut malformed = None;
+        let bytes = answered.to_append(|offset, error| {
+            malformed.get_or_insert((offset, error));
+        })?;
+        if let Some((offset, error)) = malformed {
+            let (topic, partition) = (&self.partition.topic, self.partition.index);
+            tracing::warn!(event = "mirror_batch_malformed", %topic, partition, offset, %error, "the records of a source batch cannot be read; it is copied unchanged");
+        }
+        let end = self.log.log_end_offset();
         debug_assert!(
             self.doubt.is_none() && self.stop.is_none(),
             "the lane appends in doubt"

@@ -30,7 +30,7 @@ async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, ProtocolErro
             if produce::may_wait(ctx, &request) {
                 Box::pin(produce::handle_waiting(ctx, raw, request)).await
             } else {
-                produce::handle(ctx, raw, request)
+                produce::handle(ctx, raw, request).await
             }
         }
         ApiKey::Fetch => Box::pin(fetch::handle(ctx, raw)).await,

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_storage::record::{Batch, Record, RecordError};
+use dlog_env::records::read_records;
+use dlog_storage::record::{Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, Record, RecordError};
 use kafka_protocol::messages::ShareFetchResponse;
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -62,6 +63,7 @@ pub struct Deliveries {
     pub(super) leader: String,
     /// The number of the session that has acquired the records.
     pub(super) session_number: u64,
+    pub(super) uses_decoding_budget: bool,
     lock_duration: Duration,
     /// All acquired offsets. Those of a partition are in ascending order.
     spans: Vec<Span>,
@@ -116,7 +118,11 @@ impl Deliveries {
             return self.errors.push(error);
         }
         let ranges = disjoint(slot.acquired_records);
-        let mut decoded = Decoded::new(slot.records.unwrap_or_default(), &ranges);
+        let mut decoded = Decoded::new(
+            slot.records.unwrap_or_default(),
+            &ranges,
+            self.uses_decoding_budget,
+        );
         if let Some((offset, source)) = decoded.error.take() {
             self.errors.push(ClientError::Record {
                 topic: topic.to_string(),
@@ -257,7 +263,7 @@ struct Decoded {
 }
 
 impl Decoded {
-    fn new(mut bytes: Bytes, ranges: &[AcquiredRecords]) -> Self {
+    fn new(mut bytes: Bytes, ranges: &[AcquiredRecords], uses_budget: bool) -> Self {
         let mut decoded = Self::default();
         let mut next = ranges.first().map_or(0, |range| range.first_offset);
         while !bytes.is_empty() {
@@ -271,7 +277,7 @@ impl Decoded {
             };
             let header = batch.header();
             next = header.next_offset();
-            if let Err(error) = decoded.add(&batch, ranges) {
+            if let Err(error) = decoded.add(&batch, ranges, uses_budget) {
                 let last = next.saturating_sub(1);
                 decoded.damaged.push(header.base_offset..=last);
                 decoded.error.get_or_insert((header.base_offset, error));
@@ -280,15 +286,34 @@ impl Decoded {
         decoded
     }
 
-    fn add(&mut self, batch: &Batch, ranges: &[AcquiredRecords]) -> Result<(), RecordError> {
+    fn add(
+        &mut self,
+        batch: &Batch,
+        ranges: &[AcquiredRecords],
+        uses_budget: bool,
+    ) -> Result<(), RecordError> {
         batch.verify_crc()?;
         if batch.header().is_control() {
             return Ok(());
         }
+        let is_acquired = |offset| {
+            let range = ranges.get(ranges.partition_point(|it| it.last_offset < offset));
+            range.is_some_and(|range| range.first_offset <= offset)
+        };
+        if uses_budget {
+            return read_records(batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, |reader| {
+                while let Some(record) = reader.next_record()? {
+                    if is_acquired(record.offset) {
+                        let owned = record.to_record(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+                        self.records.insert(record.offset, owned);
+                    }
+                }
+                Ok(())
+            });
+        }
         for record in batch.records()? {
             let record = record?;
-            let range = ranges.get(ranges.partition_point(|it| it.last_offset < record.offset));
-            if range.is_some_and(|range| range.first_offset <= record.offset) {
+            if is_acquired(record.offset) {
                 self.records.insert(record.offset, record);
             }
         }

@@ -60,6 +60,7 @@ impl Session {
     ) -> Deliveries {
         let mut deliveries = Deliveries::default();
         deliveries.leader.clone_from(&self.address);
+        deliveries.uses_decoding_budget = self.member.config.uses_decoding_budget;
         match self.send_fetch(wanted, max_records).await {
             Ok(answer) => deliveries.read(answer, &self.partitions),
             Err(error) => deliveries.errors.push(error),

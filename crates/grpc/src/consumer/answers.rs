@@ -1,6 +1,6 @@
 //! Converts fetched records into messages. gRPC clients accept 4 MiB by default, so messages are kept much smaller.
 //!
-//! Invariant: besides the fetched bytes, at most one decompressed batch is in memory.
+//! Invariant: besides the fetched bytes, at most [`DECODED_BYTES`] and one record are in memory.
 
 use std::collections::VecDeque;
 use std::vec::IntoIter;
@@ -12,6 +12,8 @@ use crate::v1;
 
 /// Size limit of a message with more than one record, in bytes.
 pub const MAX_MESSAGE_BYTES: usize = 1 << 20;
+/// Records are decoded in pages of this size. Each page of a larger batch decompresses it from its start.
+const DECODED_BYTES: usize = 2 << 20;
 /// Limit of records in a message, because each has a few bytes besides its content.
 const MAX_MESSAGE_RECORDS: usize = 50_000;
 /// Upper limit of the bytes that a record or a header takes in a message besides its content.
@@ -30,7 +32,7 @@ pub fn fetching() -> ConsumerConfig {
 #[derive(Default)]
 pub struct Unsent {
     fetched: VecDeque<(TopicPartition, Fetched)>,
-    /// The remaining records of the current batch, which belongs to the first partition.
+    /// The remaining records of the current page, which belongs to the first partition.
     batch: IntoIter<Record>,
 }
 
@@ -81,7 +83,7 @@ impl Unsent {
                         .records
                         .extend(self.batch.next().map(record_message));
                 }
-                match fetched.take_batch(&at.0) {
+                match fetched.take_records(&at.0, DECODED_BYTES) {
                     Some(records) => self.batch = records?.into_iter(),
                     None => break,
                 }

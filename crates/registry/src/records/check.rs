@@ -11,7 +11,9 @@ use std::time::Duration;
 use dlog_env::task::BoxFuture;
 use dlog_metadata::schemas_topic::{SchemaCheck, SchemaChecks};
 use dlog_schemas::{Budget, Frame, Part, Schema, SchemaName};
-use dlog_storage::record::{RecordRef, RecordSection};
+use dlog_storage::record::{
+    self, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError, RecordReader, RecordRef,
+};
 use tokio::time::Instant;
 
 use super::cache::Cache;
@@ -48,7 +50,7 @@ impl Registry {
         self: &'a Arc<Self>,
         topic: &'a str,
         checks: SchemaChecks,
-        records: RecordSection,
+        records: record::Batch,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<(i32, String)>>> {
         Box::pin(async move {
@@ -82,29 +84,32 @@ impl Registry {
     }
 
     async fn check_in(self: &Arc<Self>, view: Arc<View>, batch: &Arc<Batch>) -> Result<Findings> {
-        if batch.is_quick() {
-            let findings = batch.check(&view.state, &self.decoding.cache, MAX_QUICK_NAMES);
-            if findings.is_complete {
-                return Ok(findings);
-            }
+        if let Some(findings) = batch.check_quickly(&view.state, &self.decoding.cache) {
+            return Ok(findings);
         }
         let permit = self.decoding.checks.clone().acquire_owned().await;
         let (registry, batch) = (self.clone(), batch.clone());
         let checking = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            batch.check(&view.state, &registry.decoding.cache, usize::MAX)
+            batch.check(
+                &mut batch.reader()?,
+                &view.state,
+                &registry.decoding.cache,
+                usize::MAX,
+            )
         });
-        checking
+        let checked = checking
             .await
-            .map_err(|error| Code::Store.error(error.to_string()))
+            .map_err(|error| Code::Store.error(error.to_string()))?;
+        checked.map_err(|error| Code::Store.error(error.to_string()))
     }
 }
 
-/// The records of a batch, with the checks of their topic.
+/// A batch that the broker has validated, with the checks of their topic.
 struct Batch {
     topic: String,
     checks: SchemaChecks,
-    records: RecordSection,
+    records: record::Batch,
 }
 
 struct Findings {
@@ -116,41 +121,55 @@ struct Findings {
 }
 
 impl Batch {
-    fn is_quick(&self) -> bool {
-        ![self.checks.key, self.checks.value].contains(&SchemaCheck::Payload)
-            && self.records.header().record_count as usize <= MAX_QUICK_RECORDS
+    fn reader(&self) -> Result<RecordReader<'_>, RecordError> {
+        self.records.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)
     }
 
-    fn check(&self, state: &State, cache: &Cache, max_names: usize) -> Findings {
+    /// Returns `None` if the check needs a blocking thread.
+    fn check_quickly(&self, state: &State, cache: &Cache) -> Option<Findings> {
+        let mut reader = self.reader().ok()?;
+        let is_quick = ![self.checks.key, self.checks.value].contains(&SchemaCheck::Payload)
+            && self.records.header().record_count as usize <= MAX_QUICK_RECORDS
+            && reader.preload().ok()?;
+        let findings = is_quick.then(|| self.check(&mut reader, state, cache, MAX_QUICK_NAMES))?;
+        findings.ok().filter(|it| it.is_complete)
+    }
+
+    fn check(
+        &self,
+        reader: &mut RecordReader<'_>,
+        state: &State,
+        cache: &Cache,
+        max_names: usize,
+    ) -> Result<Findings, RecordError> {
         let mut checker = Checker {
             state,
             cache,
             topic: &self.topic,
-            budget: Budget::for_batch(self.records.bytes().len()),
+            budget: Budget::for_batch(reader.validate()?),
             last: [None, None],
             known: HashMap::new(),
             max_names,
             parsed_bytes: 0,
             has_unknown_name: false,
         };
-        let records = (0..).zip(self.records.refs());
-        let reasons = records.filter_map(|(index, record)| {
-            let checked = record
-                .map_err(|error| error.to_string())
-                .and_then(|record| {
-                    checker.check(Part::Key, self.checks.key, &record)?;
-                    checker.check(Part::Value, self.checks.value, &record)
-                });
-            Some((
-                index,
-                checked.err()?.chars().take(MAX_REASON_CHARS).collect(),
-            ))
-        });
-        Findings {
-            reasons: reasons.take(MAX_REASONS).collect(),
+        let (mut reasons, mut index) = (Vec::new(), 0);
+        while reasons.len() < MAX_REASONS
+            && let Some(record) = reader.next_record()?
+        {
+            let checked = checker.check(Part::Key, self.checks.key, &record);
+            let checked =
+                checked.and_then(|()| checker.check(Part::Value, self.checks.value, &record));
+            if let Err(reason) = checked {
+                reasons.push((index, reason.chars().take(MAX_REASON_CHARS).collect()));
+            }
+            index += 1;
+        }
+        Ok(Findings {
+            reasons,
             has_unknown_name: checker.has_unknown_name,
             is_complete: checker.known.len() < max_names,
-        }
+        })
     }
 }
 

@@ -23,7 +23,7 @@ type KeyHash = [u64; 2];
 pub(crate) type Keyed<'a> = (Option<&'a [u8]>, i64);
 
 /// The same with the key's hash.
-type Hashed = (Option<KeyHash>, i64);
+pub(crate) type Hashed = (Option<KeyHash>, i64);
 
 /// Hash, hash, offset + 1 (0: the slot is free).
 type Slot = [u64; 3];
@@ -70,9 +70,9 @@ impl OffsetMap {
     ///
     /// # Errors
     /// The error of the first record that cannot be read.
-    pub(crate) fn put_all<'k, E>(
+    pub(crate) fn put_all<E>(
         &mut self,
-        mut records: impl Iterator<Item = Result<Keyed<'k>, E>>,
+        mut records: impl Iterator<Item = Result<Hashed, E>>,
     ) -> Result<bool, E> {
         let mut group = Vec::with_capacity(GROUP);
         while self.next_group(&mut records, &mut group)? {
@@ -92,9 +92,9 @@ impl OffsetMap {
     ///
     /// # Errors
     /// The error of the first record that cannot be read.
-    pub(crate) fn find_newest<'k, E>(
+    pub(crate) fn find_newest<E>(
         &self,
-        mut records: impl Iterator<Item = Result<Keyed<'k>, E>>,
+        mut records: impl Iterator<Item = Result<Hashed, E>>,
         are_newest: &mut Vec<bool>,
     ) -> Result<(), E> {
         let mut group = Vec::with_capacity(GROUP);
@@ -106,24 +106,24 @@ impl OffsetMap {
 
     /// As [`Self::find_newest`], of one record.
     pub(crate) fn is_newest(&self, record: Keyed<'_>) -> bool {
-        self.is_newest_hashed(self.hashed(record))
+        self.is_newest_hashed(self.hasher()(record))
     }
 
     fn is_newest_hashed(&self, (hash, offset): Hashed) -> bool {
         hash.is_some_and(|hash| self.get(hash).is_none_or(|newest| offset >= newest))
     }
 
-    /// Hashes the next records, and loads their slots into the processor's cache at the same time. Looking
+    /// Takes the next records, and loads their slots into the processor's cache at the same time. Looking
     /// them up one after the other would wait for the memory each time. False when there are no more
     /// records.
-    fn next_group<'k, E>(
+    fn next_group<E>(
         &self,
-        records: &mut impl Iterator<Item = Result<Keyed<'k>, E>>,
+        records: &mut impl Iterator<Item = Result<Hashed, E>>,
         group: &mut Vec<Hashed>,
     ) -> Result<bool, E> {
         group.clear();
         for record in records.take(GROUP) {
-            group.push(self.hashed(record?));
+            group.push(record?);
         }
         // The loop only reads, so that the processor has many reads in flight. It reads both ends of each
         // slot, which may be in two cache lines.
@@ -158,13 +158,10 @@ impl OffsetMap {
         slot[2].checked_sub(1).map(u64::cast_signed)
     }
 
-    fn hashed(&self, (key, offset): Keyed<'_>) -> Hashed {
-        (key.map(|key| self.hash(key)), offset)
-    }
-
-    fn hash(&self, key: &[u8]) -> KeyHash {
-        let hash = SipHasher13::new_with_keys(self.key[0], self.key[1]).hash(key);
-        [hash.h1, hash.h2]
+    /// The function that hashes a record's key for this map.
+    pub(crate) fn hasher(&self) -> impl Fn(Keyed<'_>) -> Hashed + use<> {
+        let secret = self.key;
+        move |(key, offset)| (key.map(|key| hash(secret, key)), offset)
     }
 
     /// Where the search for this hash begins.
@@ -185,6 +182,11 @@ impl OffsetMap {
             at = if at + 1 == slots { 0 } else { at + 1 };
         }
     }
+}
+
+fn hash(secret: HashKey, key: &[u8]) -> KeyHash {
+    let hash = SipHasher13::new_with_keys(secret[0], secret[1]).hash(key);
+    [hash.h1, hash.h2]
 }
 
 #[cfg(test)]
@@ -223,12 +225,12 @@ mod tests {
     }
 
     fn put(map: &mut OffsetMap, key: &[u8], offset: i64) -> bool {
-        let record: Result<_, Infallible> = Ok((Some(key), offset));
+        let record: Result<_, Infallible> = Ok(map.hasher()((Some(key), offset)));
         map.put_all(std::iter::once(record)).unwrap()
     }
 
     fn get(map: &OffsetMap, key: &[u8]) -> Option<i64> {
-        map.get(map.hash(key))
+        map.get(hash(map.key, key))
     }
 
     /// Records of which some have no key, and of whose keys some come again.
@@ -238,12 +240,16 @@ mod tests {
     }
 
     fn put_all(map: &mut OffsetMap, keys: &[[u8; 4]]) -> bool {
-        map.put_all(records(keys).map(Ok::<_, Infallible>)).unwrap()
+        map.put_all(records(keys).map(map.hasher()).map(Ok::<_, Infallible>))
+            .unwrap()
     }
 
     fn find_newest(map: &OffsetMap, keys: &[[u8; 4]], are_newest: &mut Vec<bool>) {
-        map.find_newest(records(keys).map(Ok::<_, Infallible>), are_newest)
-            .unwrap();
+        map.find_newest(
+            records(keys).map(map.hasher()).map(Ok::<_, Infallible>),
+            are_newest,
+        )
+        .unwrap();
     }
 
     #[test]

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::CompactionReport;
 use super::keep::Rules;
-use super::map::{Keyed, OffsetMap};
+use super::map::{Hashed, Keyed, OffsetMap};
 use super::output::{Output, Written};
 use super::range::{Extent, GroupLimits, joins};
 use super::swap::Swap;
@@ -25,7 +25,7 @@ use crate::disk::{Disk, DiskFile, ExpectedUse, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
 use crate::record::control::ControlType;
 use crate::record::{
-    BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, OpenBatch, RecordError, RecordRef, Selection, v1,
+    BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError, RecordReader, Selection, v1,
     write_empty,
 };
 use crate::segment::Segment;
@@ -177,8 +177,10 @@ impl Pass<'_> {
                         Kept::Header => {
                             out.put(|made| write_empty(header, made).map_err(damaged))?
                         }
-                        Kept::Records(open, selection, horizon_ms) => out.put(|made| {
-                            open.write(&selection, horizon_ms, made).map_err(damaged)
+                        Kept::Records(mut reader, selection, horizon_ms) => out.put(|made| {
+                            reader
+                                .write_selected(&selection, horizon_ms, made)
+                                .map_err(damaged)
                         })?,
                     }
                 }
@@ -294,32 +296,38 @@ fn note_keys(
 ) -> Result<bool, RecordError> {
     let Some(header) = &frame.batch else {
         let message = v1::decode(&Bytes::copy_from_slice(bytes))?;
-        let record = Ok((message.key.as_deref(), frame.base_offset));
+        let record = Ok(map.hasher()((message.key.as_deref(), frame.base_offset)));
         return map.put_all(std::iter::once(record));
     };
     if header.is_control() {
-        let open = OpenBatch::new(*header, bytes, DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-        transactions.control(header, control_kind(&open)?);
+        transactions.control(header, control_kind(header, bytes)?);
         return Ok(true);
     }
     if transactions.records(header) || header.record_count == 0 {
         return Ok(true);
     }
-    let open = OpenBatch::new(*header, bytes, DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-    let is_dirty = |record: &Result<Keyed<'_>, _>| match record {
-        Ok((_, offset)) => *offset >= first_dirty,
-        Err(_) => true,
-    };
-    map.put_all(open.refs()?.map(keyed).filter(is_dirty))
+    let mut reader = reader(header, bytes)?;
+    reader.skip_before(first_dirty)?;
+    map.put_all(hashed_keys(&mut reader, map.hasher()))
 }
 
-fn keyed(record: Result<RecordRef<'_>, RecordError>) -> Result<Keyed<'_>, RecordError> {
-    record.map(|record| (record.key, record.offset))
+fn reader<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Result<RecordReader<'a>, RecordError> {
+    RecordReader::new(*header, bytes, DEFAULT_MAX_UNCOMPRESSED_BYTES)
 }
 
-fn control_kind(open: &OpenBatch<'_>) -> Result<Option<ControlType>, RecordError> {
-    match open.refs()?.next().transpose()? {
-        Some(record) => ControlType::from_key(record.key.unwrap_or_default()).map(Some),
+fn hashed_keys(
+    reader: &mut RecordReader<'_>,
+    hash: impl Fn(Keyed<'_>) -> Hashed,
+) -> impl Iterator<Item = Result<Hashed, RecordError>> {
+    std::iter::from_fn(move || {
+        let next = reader.next_key().transpose()?;
+        Some(next.map(|(record, key)| hash((key, record.offset))))
+    })
+}
+
+fn control_kind(header: &BatchHeader, bytes: &[u8]) -> Result<Option<ControlType>, RecordError> {
+    match reader(header, bytes)?.next_key()? {
+        Some((_, key)) => ControlType::from_key(key.unwrap_or_default()).map(Some),
         None => Ok(None),
     }
 }
@@ -333,7 +341,7 @@ enum Kept<'a> {
     /// Only its header, for the producer's sequence number or the end of the range.
     Header,
     /// These of its records, with a new delete horizon (Unix ms) if there is one.
-    Records(OpenBatch<'a>, Selection, Option<i64>),
+    Records(Box<RecordReader<'a>>, Selection, Option<i64>),
 }
 
 /// Decides what remains of a batch. `are_newest` is a buffer that is reused.
@@ -346,12 +354,8 @@ fn retain<'a>(
     are_newest: &mut Vec<bool>,
 ) -> Result<Kept<'a>, RecordError> {
     report.records_read += header.record_count.max(0) as u64;
-    let mut open = None;
     let is_void = if header.is_control() {
-        let batch = OpenBatch::new(*header, bytes, DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-        let kind = control_kind(&batch)?;
-        open = Some(batch);
-        transactions.control(header, kind)
+        transactions.control(header, control_kind(header, bytes)?)
     } else {
         transactions.records(header)
     };
@@ -367,11 +371,8 @@ fn retain<'a>(
         report.records_kept += header.record_count.max(0) as u64;
         return Ok(Kept::All);
     }
-    let open = match open {
-        Some(open) => open,
-        None => OpenBatch::new(*header, bytes, DEFAULT_MAX_UNCOMPRESSED_BYTES)?,
-    };
-    let selection = select(&open, header, rules, are_newest)?;
+    let mut reader = reader(header, bytes)?;
+    let selection = select(&mut reader, header, rules, are_newest)?;
     report.records_kept += selection.kept.max(0) as u64;
     if selection.kept == 0 {
         return Ok(match verdict.keep_empty {
@@ -383,27 +384,27 @@ fn retain<'a>(
     if selection.all && horizon_ms.is_none() {
         return Ok(Kept::All);
     }
-    Ok(Kept::Records(open, selection, horizon_ms))
+    Ok(Kept::Records(Box::new(reader), selection, horizon_ms))
 }
 
 /// Selects the records of a batch that are kept.
 fn select(
-    open: &OpenBatch<'_>,
+    reader: &mut RecordReader<'_>,
     header: &BatchHeader,
     rules: &Rules<'_>,
     are_newest: &mut Vec<bool>,
 ) -> Result<Selection, RecordError> {
     if header.is_control() {
-        return open.select(|_| true);
+        return reader.select(|_| true);
     }
     are_newest.clear();
-    let records = open.refs()?.map(keyed);
+    let records = hashed_keys(reader, rules.map.hasher());
     rules.map.find_newest(records, are_newest)?;
     let mut are_newest = are_newest.iter();
     let horizon_ms = header.delete_horizon_ms();
-    open.select(|record| {
+    reader.select(|record| {
         // There is one for each record.
         let is_newest = are_newest.next().is_some_and(|is_newest| *is_newest);
-        rules.keeps(record.offset, is_newest, record.value.is_some(), horizon_ms)
+        rules.keeps(record.offset, is_newest, record.has_value, horizon_ms)
     })
 }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::header::ATTRIBUTES_OFFSET;
 use super::iter::{RecordSection, Records};
 use super::{
-    BATCH_HEADER_BYTES, BatchHeader, Compression, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError,
-    codec, crc32c,
+    BATCH_HEADER_BYTES, BatchHeader, Compression, DEFAULT_MAX_UNCOMPRESSED_BYTES, NO_TIMESTAMP,
+    RecordError, RecordReader, TimestampType, codec, crc32c,
 };
 
 /// A record batch v2: its bytes, exactly as long as the header says, and the header.
@@ -104,6 +104,31 @@ impl Batch {
         self.header.verify_crc(&self.bytes)
     }
 
+    /// A streaming reader of the records, which may decompress to at most `max_bytes`.
+    ///
+    /// # Errors
+    /// [`RecordError::UnknownCompression`].
+    pub fn reader(&self, max_bytes: usize) -> Result<RecordReader<'_>, RecordError> {
+        RecordReader::new(self.header, &self.bytes, max_bytes)
+    }
+
+    /// The largest timestamp that the header should have, in Unix ms. This reads all records, and may block.
+    ///
+    /// # Errors
+    /// See [`RecordReader`].
+    pub fn max_record_timestamp(&self, max_bytes: usize) -> Result<i64, RecordError> {
+        let mut max_ms = NO_TIMESTAMP;
+        let mut reader = self.reader(max_bytes)?;
+        reader.for_each_summary(|record| max_ms = max_ms.max(record.timestamp_ms))?;
+        let is_by_records = self.header.record_count > 0
+            && self.header.timestamp_type() == TimestampType::CreateTime;
+        Ok(if is_by_records {
+            max_ms
+        } else {
+            self.header.max_timestamp
+        })
+    }
+
     /// The batch's records, decompressed once to at most [`DEFAULT_MAX_UNCOMPRESSED_BYTES`].
     /// Keys and values share the bytes of the batch, or those it was decompressed to.
     ///
@@ -114,7 +139,8 @@ impl Batch {
         Ok(self.section(DEFAULT_MAX_UNCOMPRESSED_BYTES)?.into_records())
     }
 
-    /// The batch's record bytes, decompressed if they were compressed.
+    /// The batch's record bytes, decompressed if they were compressed. No memory budget covers them, so a server uses
+    /// [`Batch::reader`] instead.
     ///
     /// # Errors
     /// [`RecordError::UnknownCompression`], [`RecordError::Decompress`],

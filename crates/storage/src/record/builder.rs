@@ -6,7 +6,7 @@ use super::header::{ATTRIBUTES_OFFSET, BATCH_MAGIC, CRC_OFFSET, NO_LEADER_EPOCH,
 use super::varint::{varint_len, varlong_len, write_varint, write_varlong};
 use super::{
     BATCH_HEADER_BYTES, BatchHeader, Compression, Header, LOG_OVERHEAD_BYTES, NO_PRODUCER_EPOCH,
-    NO_PRODUCER_ID, NO_SEQUENCE, RecordError, TimestampType, codec, crc32c,
+    NO_PRODUCER_ID, NO_SEQUENCE, RecordError, RecordRef, TimestampType, codec, crc32c,
 };
 
 /// The longest a batch can be: its length field is a 32-bit signed number.
@@ -198,6 +198,37 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[Header],
     ) -> Result<(), RecordError> {
+        let content_bytes = content_bytes(key, value, headers);
+        let out = self.begin_record(offset_delta, timestamp_ms, content_bytes)?;
+        write_nullable(out, key);
+        write_nullable(out, value);
+        write_varint(out, headers.len() as i32);
+        for header in headers {
+            write_nullable(out, Some(&header.key));
+            write_nullable(out, header.value.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Adds a record of another batch, with its timestamp, at the offset after the last one's.
+    ///
+    /// # Errors
+    /// As [`BatchBuilder::push`].
+    pub fn push_copy(&mut self, record: &RecordRef<'_>) -> Result<(), RecordError> {
+        let delta = self.last_delta.checked_add(1).ok_or(NO_DELTA_LEFT)?;
+        let out = self.begin_record(delta, record.timestamp_ms, record.content.len() as u64)?;
+        out.extend_from_slice(record.content);
+        Ok(())
+    }
+
+    /// Writes a record up to its key length. The caller appends the key, the value and the headers to the returned buffer.
+    #[inline]
+    fn begin_record(
+        &mut self,
+        offset_delta: i32,
+        timestamp_ms: i64,
+        content_bytes: u64,
+    ) -> Result<&mut Vec<u8>, RecordError> {
         if offset_delta <= self.last_delta {
             return Err(RecordError::BadField {
                 field: "offset delta",
@@ -214,50 +245,23 @@ impl BatchBuilder {
                     value: timestamp_ms,
                     allowed: "what 64 bits can express from the batch's first",
                 })?;
-        let body = body_bytes(timestamp_delta, offset_delta, key, value, headers);
+        let body =
+            (1 + varlong_len(timestamp_delta) + varint_len(offset_delta)) as u64 + content_bytes;
         let total = self.buffer.len() as u64 + body + 5;
         if total > MAX_BATCH_BYTES {
             return Err(RecordError::TooLarge { bytes: total });
         }
-        self.write_record(
-            body as i32,
-            timestamp_delta,
-            offset_delta,
-            key,
-            value,
-            headers,
-        );
         self.base_timestamp = Some(base_timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp_ms);
         self.last_delta = offset_delta;
         self.count += 1;
-        Ok(())
-    }
-
-    /// Encodes one record; every length was checked to fit.
-    #[inline]
-    fn write_record(
-        &mut self,
-        body: i32,
-        timestamp_delta: i64,
-        offset_delta: i32,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        headers: &[Header],
-    ) {
         let out = &mut self.buffer;
         out.reserve(body as usize + 5);
-        write_varint(out, body);
+        write_varint(out, body as i32);
         out.push(0); // attributes
         write_varlong(out, timestamp_delta);
         write_varint(out, offset_delta);
-        write_nullable(out, key);
-        write_nullable(out, value);
-        write_varint(out, headers.len() as i32);
-        for header in headers {
-            write_nullable(out, Some(&header.key));
-            write_nullable(out, header.value.as_deref());
-        }
+        Ok(out)
     }
 
     /// Records pushed so far.
@@ -370,17 +374,10 @@ pub(super) fn seal_in_place(mut header: BatchHeader, bytes: &mut [u8]) -> Result
     Ok(())
 }
 
-/// Bytes of a record after its length field.
+/// Bytes of a record's encoded key, value and headers.
 #[inline]
-fn body_bytes(
-    timestamp_delta: i64,
-    offset_delta: i32,
-    key: Option<&[u8]>,
-    value: Option<&[u8]>,
-    headers: &[Header],
-) -> u64 {
-    let fixed = 1 + varlong_len(timestamp_delta) + varint_len(offset_delta);
-    let mut total = fixed as u64 + nullable_bytes(key) + nullable_bytes(value);
+fn content_bytes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header]) -> u64 {
+    let mut total = nullable_bytes(key) + nullable_bytes(value);
     total += varint_len(saturating_i32(headers.len())) as u64;
     for header in headers {
         total += nullable_bytes(Some(&header.key)) + nullable_bytes(header.value.as_deref());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Batch, Header, RecordError};
+use super::{Header, RecordError, RecordReader};
 
 /// Name of the header. Its value is a decimal number.
 pub const EXPECTED_OFFSET: &str = "dlog-expected-offset";
@@ -18,15 +18,16 @@ pub fn header(expected: i64) -> Header {
 /// The offset that a batch expects, if its first record has the header. This reads all records.
 ///
 /// # Errors
-/// [`RecordError::NotAllowed`] for a header that is malformed, repeated, or on a later record; all errors of [`Batch::section`].
-pub fn expected_offset(
-    batch: &Batch,
-    max_uncompressed_bytes: usize,
-) -> Result<Option<i64>, RecordError> {
+/// [`RecordError::NotAllowed`] for a header that is malformed, repeated, or on a later record; all errors of [`RecordReader`].
+pub fn expected_offset(reader: &mut RecordReader<'_>) -> Result<Option<i64>, RecordError> {
     let refuse = |why: &str| RecordError::NotAllowed(format!("the header {EXPECTED_OFFSET} {why}"));
     let mut expected = None;
-    for (index, record) in batch.section(max_uncompressed_bytes)?.refs().enumerate() {
-        let headers = record?.headers();
+    reader.rewind();
+    for index in 0.. {
+        let Some(record) = reader.next_record()? else {
+            break;
+        };
+        let headers = record.headers();
         for (_, value) in headers.filter(|(name, _)| *name == EXPECTED_OFFSET.as_bytes()) {
             if index > 0 {
                 return Err(refuse(&format!(
@@ -58,7 +59,7 @@ pub fn log_end_in(message: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BatchBuilder, Compression};
+    use crate::record::{Batch, BatchBuilder, Compression};
 
     fn of(records: &[&[Header]], codec: Compression) -> Result<Option<i64>, String> {
         let mut builder = BatchBuilder::new().compression(codec, None);
@@ -66,7 +67,7 @@ mod tests {
             builder.push(0, None, Some(b"x"), headers).unwrap();
         }
         let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
-        expected_offset(&batch, 1 << 20).map_err(|error| error.to_string())
+        expected_offset(&mut batch.reader(1 << 20).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]

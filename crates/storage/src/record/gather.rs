@@ -2,18 +2,16 @@
 //!
 //! A record keeps its offset, timestamp, key, value, headers and leader epoch. The new batches have no producer.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::header::BATCH_HEADER_BYTES;
-use super::varint::{
-    read_varint, read_varlong, varint_len, varlong_len, write_varint, write_varlong,
-};
+use super::varint::{varint_len, varlong_len, write_varint, write_varlong};
 use super::{
     BATCH_MAGIC, BatchHeader, Compression, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
-    RecordError, RecordRef, RecordSection, TimestampType, builder,
+    RecordError, RecordRef, TimestampType, builder,
 };
 
-/// A record that can move to another batch. It shares the bytes of its [`RecordSection`].
+/// A record that can move to another batch.
 #[derive(Debug, Clone)]
 pub struct LooseRecord {
     offset: i64,
@@ -23,55 +21,24 @@ pub struct LooseRecord {
 }
 
 impl LooseRecord {
+    /// Copies a record into `buffer`. Records that fit its capacity share one allocation.
+    pub fn copy_of(record: &RecordRef<'_>, buffer: &mut BytesMut) -> Self {
+        buffer.extend_from_slice(record.content);
+        Self {
+            offset: record.offset,
+            timestamp_ms: record.timestamp_ms,
+            body: buffer.split().freeze(),
+        }
+    }
+
     /// Its offset in the log.
     pub fn offset(&self) -> i64 {
         self.offset
     }
 
-    /// The same record with bytes of its own, so that it does not keep its section in memory.
-    #[must_use]
-    pub fn copied(self) -> Self {
-        let body = Bytes::copy_from_slice(&self.body);
-        Self { body, ..self }
-    }
-
     /// The size of its encoded key, value and headers.
     pub fn size_bytes(&self) -> usize {
         self.body.len()
-    }
-}
-
-impl RecordSection {
-    /// Calls `each` for the records from an offset on, until it returns `false`.
-    ///
-    /// # Errors
-    /// When a record up to there cannot be read.
-    pub fn loosen(
-        &self,
-        from: i64,
-        mut each: impl FnMut(&RecordRef<'_>, LooseRecord) -> bool,
-    ) -> Result<(), RecordError> {
-        let mut end = 0;
-        for record in self.refs() {
-            let (record, mut at) = (record?, end);
-            end += record.encoded_bytes;
-            if record.offset < from {
-                continue;
-            }
-            // The length, the attributes, the timestamp delta and the offset delta come before the key.
-            at += read_varint(&self.bytes()[at..end])?.1 + 1;
-            at += read_varlong(&self.bytes()[at..end])?.1;
-            at += read_varint(&self.bytes()[at..end])?.1;
-            let loose = LooseRecord {
-                offset: record.offset,
-                timestamp_ms: record.timestamp_ms,
-                body: self.bytes().slice(at..end),
-            };
-            if !each(&record, loose) {
-                break;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -207,10 +174,14 @@ mod tests {
         ];
         let mut gatherer = Gatherer::default();
         for source in &sources {
-            let gather = |_: &RecordRef<'_>, record: LooseRecord| {
-                record.offset() % 2 == 1 || gatherer.push(source.header(), &record).is_ok()
-            };
-            source.section(1 << 20).unwrap().loosen(12, gather).unwrap();
+            let mut reader = source.reader(1 << 20).unwrap();
+            reader.skip_before(12).unwrap();
+            while let Some(record) = reader.next_record().unwrap() {
+                if record.offset % 2 == 0 {
+                    let loose = LooseRecord::copy_of(&record, &mut BytesMut::new());
+                    gatherer.push(source.header(), &loose).unwrap();
+                }
+            }
         }
         let (mut bytes, mut batches) = (gatherer.finish().unwrap(), Vec::new());
         while let Some(batch) = Batch::split_first(&mut bytes).unwrap() {

@@ -16,9 +16,10 @@
 use bytes::{Buf as _, Bytes};
 
 use super::header::MAGIC_OFFSET;
+use super::stream::Stream;
 use super::{
     BatchBuilder, Compression, DEFAULT_MAX_UNCOMPRESSED_BYTES, LOG_OVERHEAD_BYTES, NO_TIMESTAMP,
-    RecordError, codec,
+    RecordError,
 };
 
 const LOG_APPEND_TIME_BIT: u8 = 8;
@@ -77,24 +78,9 @@ pub fn convert_first(bytes: &mut Bytes, boundary: i64) -> Result<Option<Bytes>, 
 /// Reads the messages twice, so that it need not keep them.
 fn convert_wrapper(wrapper: &Message) -> Result<Bytes, RecordError> {
     let packed = wrapper.value.as_deref().unwrap_or_default();
-    let all = Bytes::from(codec::decompress(
-        wrapper.codec,
-        packed,
-        DEFAULT_MAX_UNCOMPRESSED_BYTES,
-    )?);
-    let messages = || {
-        let mut rest = all.clone();
-        std::iter::from_fn(move || {
-            let next = (!rest.is_empty()).then(|| Message::split_first(&mut rest))?;
-            Some(next.and_then(|it| {
-                it.filter(|it| it.codec == Compression::None)
-                    .ok_or_else(|| damaged("wraps no whole plain messages"))
-            }))
-        })
-    };
+    let mut stream = Stream::new(wrapper.codec, packed, DEFAULT_MAX_UNCOMPRESSED_BYTES);
     let mut range = None;
-    for message in messages() {
-        let offset = message?.offset;
+    while let Some(Message { offset, .. }) = next_wrapped(&mut stream)? {
         range = Some((range.map_or(offset, |(first, _)| first), offset));
     }
     let (first, last) = range.ok_or_else(|| damaged("wraps nothing"))?;
@@ -109,8 +95,31 @@ fn convert_wrapper(wrapper: &Message) -> Result<Bytes, RecordError> {
         .filter(|base| *base >= 0)
         .ok_or_else(|| damaged("wraps messages with negative offsets"))?;
     let mut builder = wrapper.builder(base);
-    messages().try_for_each(|message| message?.push(&mut builder, first))?;
+    // The builder collects the records before it compresses them.
+    stream.allow_outside(stream.position());
+    stream.rewind();
+    while let Some(message) = next_wrapped(&mut stream)? {
+        message.push(&mut builder, first)?;
+    }
     builder.build()
+}
+
+fn next_wrapped(stream: &mut Stream<'_>) -> Result<Option<Message>, RecordError> {
+    if !stream.fill(1)? {
+        return Ok(None);
+    }
+    stream.fill(LOG_OVERHEAD_BYTES)?;
+    let length = stream.available().get(size_of::<i64>()..LOG_OVERHEAD_BYTES);
+    let size_bytes = LOG_OVERHEAD_BYTES + length.map_or(0, |mut it| it.get_u32() as usize);
+    let mut message = None;
+    if stream.fill(size_bytes)? {
+        stream.allow_outside(size_bytes);
+        message = Message::split_first(&mut Bytes::copy_from_slice(stream.take(size_bytes)))?;
+    }
+    let plain = message.filter(|it| it.codec == Compression::None);
+    plain
+        .map(Some)
+        .ok_or_else(|| damaged("wraps no whole plain messages"))
 }
 
 fn damaged(fault: &str) -> RecordError {

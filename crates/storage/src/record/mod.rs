@@ -23,16 +23,18 @@
 //! | 57 | 4 | record count | |
 //! | 61 | … | records | compressed as one block if the codec is not 0 |
 //!
-//! [`RecordSection`]'s module describes the layout of a record, [`varint`] variable-length integers,
+//! The `parse` module describes the layout of a record, [`varint`] variable-length integers,
 //! [`control`] control records, and [`v1`] message v1.
 //!
 //! # Invariants
 //! - No input makes this module panic, and none makes it allocate more than the bytes that are
 //!   there justify, or than the caller's limit on decompressed bytes.
 //! - A [`Batch`] has exactly the bytes that its header says.
-//! - Reading shares bytes: keys, values and header values are slices of the batch.
+//! - A server reads the batches of its clients only with a [`RecordReader`], so that one budget bounds their memory.
+//!   [`Batch::records`] decompresses a whole batch, and shares its bytes with the records.
 
 mod batch;
+mod budget;
 mod builder;
 mod codec;
 mod compression;
@@ -44,8 +46,11 @@ mod gather;
 mod header;
 mod iter;
 pub mod legacy;
+mod parse;
+mod reader;
 mod recompress;
 mod retain;
+mod stream;
 pub mod v1;
 mod validate;
 pub mod varint;
@@ -64,9 +69,11 @@ pub use header::{
     patch_base_offset_and_epoch, patch_max_timestamp, patch_producer_id,
 };
 pub use iter::{RecordRef, RecordRefs, RecordSection, Records};
-pub use recompress::{Recompress, recompress, recompress_with};
-pub(crate) use retain::{OpenBatch, Selection, write_empty};
-pub use validate::{DeepFacts, DeepRules};
+pub use parse::RecordSummary;
+pub use reader::{KeyedSummary, RecordReader};
+pub use recompress::Recompress;
+pub(crate) use retain::{Selection, write_empty};
+pub use validate::{RecordFacts, RecordRules};
 
 /// The most bytes that a batch's records may decompress to where the caller names no limit.
 pub const DEFAULT_MAX_UNCOMPRESSED_BYTES: usize = 256 << 20;

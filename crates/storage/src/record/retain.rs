@@ -3,31 +3,24 @@
 //! Offsets, the offset range, the producer's fields and the leader epoch do not change. Records are copied
 //! byte for byte, unless the base timestamp changes, from which their timestamps count.
 
-use std::borrow::Cow;
-use std::ops::Range;
-
-use bytes::Bytes;
-
+use super::codec::Encoder;
 use super::header::BATCH_HEADER_BYTES;
-use super::iter::{RecordRefs, RecordSection};
+use super::parse::{Flaw, MAX_PREFIX_BYTES, Parser, record_length};
+use super::varint::{varlong_len, write_varint, write_varlong};
 use super::{
-    BatchBuilder, BatchHeader, Compression, NO_TIMESTAMP, RecordError, RecordRef, TimestampType,
-    builder, codec,
+    BatchHeader, Compression, NO_TIMESTAMP, RecordError, RecordReader, RecordSummary,
+    TimestampType, builder,
 };
-
-/// The uncompressed records of one batch; borrowed if the batch was not compressed.
-pub(crate) struct OpenBatch<'a> {
-    header: BatchHeader,
-    records: Cow<'a, [u8]>,
-}
 
 /// The records of a batch that are kept.
 #[derive(Debug, Default)]
 pub(crate) struct Selection {
-    /// Ranges of their bytes; adjacent records share a range.
-    ranges: Vec<Range<usize>>,
+    /// Whether each record is kept.
+    is_kept: Vec<bool>,
     /// How many.
     pub(crate) kept: i32,
+    /// Their uncompressed size.
+    kept_bytes: usize,
     /// Whether all are kept.
     pub(crate) all: bool,
     /// Whether one of them has no value.
@@ -35,63 +28,31 @@ pub(crate) struct Selection {
     max_timestamp_ms: i64,
 }
 
-impl<'a> OpenBatch<'a> {
-    /// Takes a whole batch, whose checksum was verified.
+impl RecordReader<'_> {
+    /// Reads every record from the first on, and keeps those for which the function returns true.
     ///
     /// # Errors
-    /// As [`super::Batch::section`].
-    pub(crate) fn new(
-        header: BatchHeader,
-        bytes: &'a [u8],
-        max_bytes: usize,
-    ) -> Result<Self, RecordError> {
-        let packed = &bytes[BATCH_HEADER_BYTES..];
-        let records = match header.compression()? {
-            Compression::None => Cow::Borrowed(packed),
-            // A batch without records is not compressed, although its attributes still name a codec.
-            codec => Cow::Owned(codec::decompress(codec, packed, max_bytes)?),
-        };
-        Ok(Self { header, records })
-    }
-
-    /// The records, one after the other.
-    ///
-    /// # Errors
-    /// [`RecordError::Inconsistent`] when so many records cannot be in so few bytes.
-    pub(crate) fn refs(&self) -> Result<RecordRefs<'_>, RecordError> {
-        RecordRefs::new(&self.header, &self.records)
-    }
-
-    /// Reads every record, and keeps those for which the function returns true.
-    ///
-    /// # Errors
-    /// The error of a record that cannot be read.
+    /// See [`RecordReader`].
     pub(crate) fn select(
-        &self,
-        mut stays: impl FnMut(&RecordRef<'_>) -> bool,
+        &mut self,
+        mut stays: impl FnMut(&RecordSummary) -> bool,
     ) -> Result<Selection, RecordError> {
         let mut selection = Selection {
-            all: true,
-            max_timestamp_ms: i64::MIN,
+            max_timestamp_ms: NO_TIMESTAMP,
             ..Selection::default()
         };
-        let mut position = 0;
-        for record in self.refs()? {
-            let record = record?;
-            let range = position..position + record.encoded_bytes;
-            position = range.end;
-            if !stays(&record) {
-                selection.all = false;
-                continue;
+        self.rewind();
+        self.for_each_summary(|record| {
+            let is_kept = stays(&record);
+            selection.is_kept.push(is_kept);
+            if is_kept {
+                selection.kept += 1;
+                selection.kept_bytes += record.encoded_bytes;
+                selection.has_tombstones |= !record.has_value;
+                selection.max_timestamp_ms = selection.max_timestamp_ms.max(record.timestamp_ms);
             }
-            selection.kept += 1;
-            selection.has_tombstones |= record.value.is_none();
-            selection.max_timestamp_ms = selection.max_timestamp_ms.max(record.timestamp_ms);
-            match selection.ranges.last_mut() {
-                Some(last) if last.end == range.start => last.end = range.end,
-                _ => selection.ranges.push(range),
-            }
-        }
+        })?;
+        selection.all = selection.kept == self.header().record_count;
         Ok(selection)
     }
 
@@ -99,79 +60,96 @@ impl<'a> OpenBatch<'a> {
     /// ms) if one is given. An existing horizon is kept.
     ///
     /// # Errors
-    /// [`RecordError::Compress`], [`RecordError::TooLarge`].
-    pub(crate) fn write(
-        &self,
+    /// [`RecordError::Compress`], [`RecordError::TooLarge`]; [`RecordError::BadRecord`] for a timestamp that is too far from the horizon.
+    pub(crate) fn write_selected(
+        &mut self,
         selection: &Selection,
         new_horizon_ms: Option<i64>,
         out: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
+        let mut header = *self.header();
+        let codec = header.compression()?;
+        let mut size_bytes = selection.kept_bytes;
         if let Some(horizon_ms) = new_horizon_ms {
-            out.extend_from_slice(&self.encode_again(selection, horizon_ms)?);
-            return Ok(());
+            header.base_timestamp = horizon_ms;
+            header.attributes = BatchHeader::attributes_of(
+                codec,
+                header.timestamp_type(),
+                header.is_transactional(),
+                header.is_control(),
+                true,
+            );
+            size_bytes = 0;
+            self.copy_selected(selection, new_horizon_ms, |piece| {
+                size_bytes += piece.len();
+                Ok(0)
+            })?;
+        }
+        header.record_count = selection.kept;
+        if header.timestamp_type() == TimestampType::CreateTime {
+            header.max_timestamp = selection.max_timestamp_ms;
         }
         let start = out.len();
         out.resize(start + BATCH_HEADER_BYTES, 0);
-        match self.header.compression()? {
-            Compression::None => self.gather(selection, out),
-            codec => {
-                let mut kept = Vec::new();
-                self.gather(selection, &mut kept);
-                codec::compress(codec, None, &kept, out)?;
-            }
-        }
-        let max_timestamp = match self.header.timestamp_type() {
-            TimestampType::CreateTime => selection.max_timestamp_ms,
-            TimestampType::LogAppendTime => self.header.max_timestamp,
-        };
-        let header = BatchHeader {
-            max_timestamp,
-            record_count: selection.kept,
-            ..self.header
-        };
+        let state_bytes = Encoder::state_bytes(codec, None, size_bytes);
+        self.raw().allow_outside(state_bytes);
+        let mut encoder = Encoder::new(codec, None, size_bytes, out)?;
+        self.copy_selected(selection, new_horizon_ms, |piece| {
+            encoder.write(piece)?;
+            Ok(match codec {
+                // It is no larger than the stored batch.
+                Compression::None => 0,
+                _ => state_bytes + encoder.output_bytes() - start,
+            })
+        })?;
+        encoder.finish()?;
         builder::seal_in_place(header, &mut out[start..])
     }
 
-    fn gather(&self, selection: &Selection, out: &mut Vec<u8>) {
-        out.reserve(selection.ranges.iter().map(Range::len).sum());
-        for range in &selection.ranges {
-            out.extend_from_slice(&self.records[range.clone()]);
-        }
-    }
-
-    /// The horizon replaces the base timestamp, so the timestamp delta of each record changes.
-    fn encode_again(&self, selection: &Selection, horizon_ms: i64) -> Result<Bytes, RecordError> {
-        let old = &self.header;
-        let mut kept = Vec::new();
-        self.gather(selection, &mut kept);
-        let of_kept = BatchHeader {
-            record_count: selection.kept,
-            ..*old
-        };
-        let mut builder = BatchBuilder::with_capacity(kept.len() + selection.kept as usize * 6)
-            .compression(old.compression()?, None)
-            .timestamp_type(old.timestamp_type())
-            .base_offset(old.base_offset)
-            .leader_epoch(old.partition_leader_epoch)
-            .producer(old.producer_id, old.producer_epoch, old.base_sequence)
-            .transactional(old.is_transactional())
-            .control(old.is_control())
-            .last_offset_delta(old.last_offset_delta)
-            .delete_horizon(Some(horizon_ms));
-        if old.timestamp_type() == TimestampType::LogAppendTime {
-            builder = builder.max_timestamp(old.max_timestamp);
-        }
-        for record in RecordSection::new(of_kept, kept.into())?.into_records() {
-            let record = record?;
-            builder.push_at(
-                (record.offset - old.base_offset) as i32,
-                record.timestamp_ms,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                &record.headers,
+    /// Passes on the bytes of the selected records, with timestamps that count from `new_base_ms` if it is given. `write` returns how
+    /// much memory it holds.
+    fn copy_selected(
+        &mut self,
+        selection: &Selection,
+        new_base_ms: Option<i64>,
+        mut write: impl FnMut(&[u8]) -> Result<usize, RecordError>,
+    ) -> Result<(), RecordError> {
+        let parser = Parser::new(self.header());
+        let (stream, mut prefix) = (self.raw(), Vec::new());
+        for (index, &is_kept) in (0..).zip(&selection.is_kept) {
+            let malformed = |flaw: Flaw| RecordError::BadRecord {
+                index,
+                reason: flaw.to_string(),
+            };
+            stream.fill(MAX_PREFIX_BYTES)?;
+            let mut rest = stream.available();
+            let available = rest.len();
+            let mut left_bytes =
+                record_length(&mut rest).map_err(malformed)? + available - rest.len();
+            if let Some(base_ms) = new_base_ms.filter(|_| is_kept) {
+                let timestamp_ms = parser.timestamp(&mut rest).map_err(malformed)?;
+                let delta = timestamp_ms.checked_sub(base_ms);
+                let delta = delta.ok_or_else(|| malformed(Flaw::Timestamp))?;
+                let taken = stream.take(available - rest.len()).len();
+                left_bytes = left_bytes
+                    .checked_sub(taken)
+                    .ok_or_else(|| malformed(Flaw::BeyondRecord))?;
+                let bytes = 1 + varlong_len(delta) + left_bytes;
+                let too_large = |_| RecordError::TooLarge {
+                    bytes: bytes as u64,
+                };
+                prefix.clear();
+                write_varint(&mut prefix, i32::try_from(bytes).map_err(too_large)?);
+                prefix.push(0);
+                write_varlong(&mut prefix, delta);
+                write(&prefix)?;
+            }
+            stream.take_pieces(
+                left_bytes,
+                |piece| if is_kept { write(piece) } else { Ok(0) },
             )?;
         }
-        builder.build()
+        Ok(())
     }
 }
 
@@ -199,7 +177,9 @@ pub(crate) fn write_empty(header: &BatchHeader, out: &mut Vec<u8>) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Batch, Header, Record};
+    use bytes::Bytes;
+
+    use super::super::{Batch, BatchBuilder, Header, Record};
     use super::*;
 
     fn batch(compression: Compression, log_append_time: bool) -> Bytes {
@@ -244,11 +224,11 @@ mod tests {
                 for horizon in [None, Some(123_456)] {
                     let bytes = batch(codec, log_append_time);
                     let (before, all) = records(&bytes);
-                    let open = OpenBatch::new(before, &bytes, 1 << 20).unwrap();
+                    let mut open = RecordReader::new(before, &bytes, 1 << 20).unwrap();
                     let stays = |offset: i64| offset % 3 == 0 || offset > 1_015;
                     let selection = open.select(|record| stays(record.offset)).unwrap();
                     let mut out = b"before".to_vec();
-                    open.write(&selection, horizon, &mut out).unwrap();
+                    open.write_selected(&selection, horizon, &mut out).unwrap();
                     let (after, kept) = records(&out[6..]);
                     let expected: Vec<_> = all
                         .into_iter()
@@ -270,6 +250,31 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_that_exceeds_the_readers_buffer_is_rewritten() {
+        for codec in [Compression::Snappy, Compression::Zstd] {
+            let mut builder = BatchBuilder::new().compression(codec, None);
+            for i in 0..6_u8 {
+                let value = vec![i; 500_000];
+                builder
+                    .push(i.into(), Some(&[i]), Some(&value), &[])
+                    .unwrap();
+            }
+            let bytes = builder.build().unwrap();
+            let (header, mut expected) = records(&bytes);
+            expected.remove(2);
+            for horizon in [None, Some(1 << 40)] {
+                let mut reader = RecordReader::new(header, &bytes, 4 << 20).unwrap();
+                let selection = reader.select(|record| record.offset != 2).unwrap();
+                let mut out = Vec::new();
+                reader
+                    .write_selected(&selection, horizon, &mut out)
+                    .unwrap();
+                assert!(records(&out).1 == expected, "{codec} {horizon:?}");
+            }
+        }
+    }
+
+    #[test]
     fn an_emptied_batch_keeps_its_offsets_and_sequence() {
         let bytes = batch(Compression::Lz4, false);
         let (before, _) = records(&bytes);
@@ -281,7 +286,7 @@ mod tests {
         assert_eq!(after.next_offset(), before.next_offset());
         assert_eq!(after.max_timestamp, before.max_timestamp);
         assert_eq!(after.compression().unwrap(), Compression::None);
-        let open = OpenBatch::new(after, &out, 0).unwrap();
+        let mut open = RecordReader::new(after, &out, 0).unwrap();
         assert!(open.select(|_| true).unwrap().all);
     }
 }

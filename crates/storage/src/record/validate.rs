@@ -2,43 +2,40 @@
 
 use std::ops::RangeInclusive;
 
-use super::{
-    Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, NO_TIMESTAMP, RecordError, TimestampType, iter,
-};
+use super::{Batch, NO_TIMESTAMP, RecordError, RecordReader, RecordSummary, TimestampType};
 
-/// The rules that [`Batch::validate_deep`] checks besides the format.
+/// The most records of a batch that are reported for breaking a rule. Without a limit, the response could be many times as large
+/// as the request.
+const MAX_VIOLATIONS: usize = 10_000;
+
+/// The rules of a topic for single records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeepRules {
-    /// The most that the records may decompress to.
-    pub max_uncompressed_bytes: usize,
+pub struct RecordRules {
     /// Whether every record must have a key, as in a compacted topic.
     pub require_keys: bool,
     /// The accepted timestamps in Unix ms; [`NO_TIMESTAMP`] is always accepted.
-    pub timestamps_ms: Option<RangeInclusive<i64>>,
+    pub timestamps_ms: RangeInclusive<i64>,
 }
 
-impl Default for DeepRules {
+impl Default for RecordRules {
     fn default() -> Self {
         Self {
-            max_uncompressed_bytes: DEFAULT_MAX_UNCOMPRESSED_BYTES,
             require_keys: false,
-            timestamps_ms: None,
+            timestamps_ms: i64::MIN..=i64::MAX,
         }
     }
 }
 
-/// The facts about the records that [`Batch::validate_deep`] returns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DeepFacts {
-    /// The largest timestamp of the records in Unix ms; the header's may be wrong, and
-    /// [`patch_max_timestamp`](super::patch_max_timestamp) puts it right.
+/// The result of [`RecordReader::check`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordFacts {
+    /// The largest timestamp of the records in Unix ms, at least [`NO_TIMESTAMP`]. The header's may differ.
     pub max_timestamp_ms: i64,
-    /// The offset of the first record with the largest timestamp.
-    pub offset_of_max_timestamp: i64,
-    /// Bytes of all records before compression.
-    pub uncompressed_bytes: usize,
-    /// Bytes of the largest record before compression.
-    pub largest_record_bytes: usize,
+    /// Whether a record has the header [`EXPECTED_OFFSET`](super::condition::EXPECTED_OFFSET).
+    pub has_condition: bool,
+    /// The first records that break a rule, as [`RecordError::BadRecord`] or [`RecordError::BadTimestamp`]. With this list, a
+    /// producer can send the other records again.
+    pub violations: Vec<RecordError>,
 }
 
 impl Batch {
@@ -86,76 +83,63 @@ impl Batch {
         }
         Ok(())
     }
+}
 
-    /// Checks a producer's batch and every record of it, as Kafka's broker does: the header
-    /// ([`Batch::validate_from_producer`]), the CRC, that all records are whole and their offsets
-    /// contiguous, and the given rules.
+impl RecordReader<'_> {
+    /// Reads all records of a batch that has passed [`Batch::validate_from_producer`], and checks them against the rules.
+    ///
+    /// Such a batch has as many records as offsets. The reader ensures that the offsets ascend within their range, so they are
+    /// contiguous.
     ///
     /// # Errors
-    /// [`RecordError::CrcMismatch`], whatever [`Batch::section`] reports, and about one record
-    /// [`RecordError::BadRecord`] or [`RecordError::BadTimestamp`].
-    pub fn validate_deep(&self, rules: &DeepRules) -> Result<DeepFacts, RecordError> {
-        self.verify_crc()?;
-        self.validate_from_producer()?;
-        let section = self.section(rules.max_uncompressed_bytes)?;
-        let mut facts = DeepFacts {
-            max_timestamp_ms: NO_TIMESTAMP,
-            offset_of_max_timestamp: self.header().base_offset,
-            uncompressed_bytes: section.bytes().len(),
-            largest_record_bytes: 0,
-        };
-        // As many records as offsets, each above the one before, none beyond the last: the
-        // iterator has proven that they are contiguous when it comes to its end.
-        for (record, index) in section.refs().zip(0..) {
-            let record = record?;
-            rules.check(&record, index)?;
-            if record.timestamp_ms > facts.max_timestamp_ms {
-                facts.max_timestamp_ms = record.timestamp_ms;
-                facts.offset_of_max_timestamp = record.offset;
-            }
-            facts.largest_record_bytes = facts.largest_record_bytes.max(record.encoded_bytes);
-        }
-        Ok(facts)
+    /// See [`RecordReader`].
+    pub fn check(&mut self, rules: &RecordRules) -> Result<RecordFacts, RecordError> {
+        let (mut min_ms, mut max_ms) = (i64::MAX, NO_TIMESTAMP);
+        let (mut has_all_keys, mut has_condition) = (true, false);
+        self.for_each_summary(|record| {
+            min_ms = min_ms.min(record.timestamp_ms);
+            max_ms = max_ms.max(record.timestamp_ms);
+            has_all_keys &= record.has_key;
+            has_condition |= record.has_condition;
+        })?;
+        let is_clear = (has_all_keys || !rules.require_keys)
+            && rules.timestamps_ms.contains(&min_ms)
+            && rules.timestamps_ms.contains(&max_ms);
+        Ok(RecordFacts {
+            max_timestamp_ms: max_ms,
+            has_condition,
+            violations: if is_clear {
+                Vec::new()
+            } else {
+                self.violations(rules)?
+            },
+        })
     }
 
-    /// The errors of the first `most` records that break the rules. With this list, a producer can send the
-    /// other records again.
-    ///
-    /// # Errors
-    /// All errors of [`Batch::section`].
-    pub fn offending_records(
-        &self,
-        rules: &DeepRules,
-        most: usize,
-    ) -> Result<Vec<RecordError>, RecordError> {
-        let section = self.section(rules.max_uncompressed_bytes)?;
-        let found = section.refs().zip(0..).filter_map(|(record, index)| {
-            // Skip unreadable records: a producer could not send them again.
-            rules.check(&record.ok()?, index).err()
-        });
-        Ok(found.take(most).collect())
+    #[cold]
+    fn violations(&mut self, rules: &RecordRules) -> Result<Vec<RecordError>, RecordError> {
+        self.rewind();
+        let (mut violations, mut index) = (Vec::new(), 0);
+        while violations.len() < MAX_VIOLATIONS
+            && let Some(record) = self.next_summary()?
+        {
+            violations.extend(rules.check(&record, index).err());
+            index += 1;
+        }
+        Ok(violations)
     }
 }
 
-impl DeepRules {
-    fn check(&self, record: &iter::RecordRef<'_>, index: i32) -> Result<(), RecordError> {
-        if self.require_keys && record.key.is_none() {
+impl RecordRules {
+    fn check(&self, record: &RecordSummary, index: i32) -> Result<(), RecordError> {
+        if self.require_keys && !record.has_key {
             return Err(RecordError::BadRecord {
                 index,
                 reason: "a compacted topic does not accept a record without a key".into(),
             });
         }
-        let time_ms = record.timestamp_ms;
-        if time_ms < NO_TIMESTAMP {
-            return Err(RecordError::BadTimestamp {
-                index,
-                reason: format!("timestamp {time_ms} is negative"),
-            });
-        }
-        if let Some(range) = &self.timestamps_ms
-            && time_ms != NO_TIMESTAMP
-            && !range.contains(&time_ms)
-        {
+        let (time_ms, range) = (record.timestamp_ms, &self.timestamps_ms);
+        if time_ms != NO_TIMESTAMP && !range.contains(&time_ms) {
             return Err(RecordError::BadTimestamp {
                 index,
                 reason: format!(

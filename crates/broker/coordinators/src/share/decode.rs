@@ -1,16 +1,15 @@
-//! Decodes a batch for a queue with order or delays. Pure.
+//! Decodes a batch for a queue with order or delays. It may wait for the memory budget of readers.
 
 use std::hash::{DefaultHasher, Hasher};
 
+use bytes::BytesMut;
 use dlog_share::{Delay, Scanned, Span};
-use dlog_storage::record::{
-    Batch, BatchHeader, LooseRecord, RecordError, RecordRef, RecordSection,
-};
+use dlog_storage::record::{Batch, BatchHeader, LooseRecord, RecordError, RecordReader, RecordRef};
 
 /// The most offsets in one chunk. A compressed batch can have millions of records.
 const CHUNK_OFFSETS: i64 = 100_000;
 
-/// A larger batch has several chunks of about this size, so that it does not displace all others.
+/// A larger batch has several chunks of at most this size, or of one record, so that it does not displace all others.
 const MAX_CHUNK_BYTES: usize = 4 << 20;
 
 /// The memory of a chunk besides its records.
@@ -32,7 +31,7 @@ impl Chunk {
     /// Decodes the part of a batch that covers `offset`, or its first part if it begins later.
     ///
     /// # Errors
-    /// As [`open`].
+    /// For a damaged or invalid batch, and for one with more than `max_bytes` of records.
     pub(super) fn decode(
         batch: &Batch,
         offset: i64,
@@ -53,27 +52,23 @@ impl Chunk {
         if header.record_count == 0 {
             return Ok(chunk);
         }
-        let section = open(batch, max_bytes)?;
-        let parts = section.bytes().len().div_ceil(MAX_CHUNK_BYTES).max(1) as i64;
-        let offsets = (i64::from(header.last_offset_delta) / parts + 1).min(CHUNK_OFFSETS);
-        let first = header.base_offset + (offset - header.base_offset).max(0) / offsets * offsets;
-        let last = header.last_offset().min(first.saturating_add(offsets - 1));
-        let count = i64::from(header.record_count).min(last - first + 1) as usize;
-        let is_whole = first == header.base_offset && last == header.last_offset();
-        chunk.facts.reserve_exact(count);
-        chunk.records.reserve_exact(count);
-        section.loosen(first, |record, loose| {
-            if record.offset <= last {
-                chunk.size_bytes += record.encoded_bytes;
-                chunk.facts.push(facts_of(record, delay_header));
-                chunk
-                    .records
-                    .push(if is_whole { loose } else { loose.copied() });
-            }
-            record.offset < last
-        })?;
-        (chunk.span.base_offset, chunk.span.last_offset) = (first, last);
-        chunk.size_bytes += count * size_of::<(Scanned, LooseRecord)>();
+        let mut reader = open(batch, max_bytes)?;
+        let part = Part::around(offset, &mut reader)?;
+        chunk.span = part.span;
+        chunk.size_bytes += part.size_bytes + part.count * size_of::<(Scanned, LooseRecord)>();
+        chunk.facts.reserve_exact(part.count);
+        chunk.records.reserve_exact(part.count);
+        let mut buffer = BytesMut::with_capacity(part.size_bytes);
+        reader.rewind();
+        reader.skip_before(part.span.base_offset)?;
+        while chunk.records.len() < part.count
+            && let Some(record) = reader.next_record()?
+        {
+            chunk.facts.push(facts_of(&record, delay_header));
+            chunk
+                .records
+                .push(LooseRecord::copy_of(&record, &mut buffer));
+        }
         Ok(chunk)
     }
 
@@ -89,16 +84,53 @@ impl Chunk {
     }
 }
 
-/// Returns the uncompressed records of a batch, if all of them can be read.
-///
-/// # Errors
-/// For a damaged or invalid batch, and for one with more than `max_bytes` of records.
-pub(super) fn open(batch: &Batch, max_bytes: usize) -> Result<RecordSection, RecordError> {
+/// The extent of a chunk.
+struct Part {
+    span: Span,
+    count: usize,
+    size_bytes: usize,
+}
+
+impl Part {
+    /// Reads all records, and returns the part that covers `offset`. The parts of a batch do not depend on the offset.
+    fn around(offset: i64, reader: &mut RecordReader<'_>) -> Result<Self, RecordError> {
+        let header = *reader.header();
+        let first = header.base_offset
+            + (offset - header.base_offset).max(0) / CHUNK_OFFSETS * CHUNK_OFFSETS;
+        let mut span = Span {
+            base_offset: first,
+            last_offset: header
+                .last_offset()
+                .min(first.saturating_add(CHUNK_OFFSETS - 1)),
+        };
+        let (mut count, mut size_bytes) = (0, 0);
+        reader.for_each_summary(|record| {
+            if !(first..=span.last_offset).contains(&record.offset) {
+                return;
+            }
+            if count > 0 && size_bytes + record.encoded_bytes > MAX_CHUNK_BYTES {
+                if record.offset > offset {
+                    span.last_offset = record.offset - 1;
+                    return;
+                }
+                (span.base_offset, count, size_bytes) = (record.offset, 0, 0);
+            }
+            count += 1;
+            size_bytes += record.encoded_bytes;
+        })?;
+        Ok(Self {
+            span,
+            count,
+            size_bytes,
+        })
+    }
+}
+
+/// Verifies the checksum of a batch, and returns its reader.
+pub(super) fn open(batch: &Batch, max_bytes: usize) -> Result<RecordReader<'_>, RecordError> {
     // The records get a new checksum, which would hide damage.
     batch.verify_crc()?;
-    let section = batch.section(max_bytes)?;
-    section.refs().try_for_each(|record| record.map(drop))?;
-    Ok(section)
+    batch.reader(max_bytes)
 }
 
 fn facts_of(record: &RecordRef<'_>, delay_header: Option<&[u8]>) -> Scanned {
@@ -183,5 +215,18 @@ mod tests {
         let chunk = Chunk::decode(&batch, 5, None, usize::MAX).unwrap();
         assert_eq!((chunk.span.base_offset, chunk.span.last_offset), (4, 7));
         assert!(chunk.size_bytes < MAX_CHUNK_BYTES);
+    }
+
+    #[test]
+    fn many_small_records_do_not_enlarge_the_chunk_of_large_ones() {
+        let mut builder = BatchBuilder::new();
+        (0..12).for_each(|_| builder.push(0, None, Some(&[0; 1_000_000]), &[]).unwrap());
+        (0..100).for_each(|_| builder.push(0, None, None, &[]).unwrap());
+        let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
+        for (offset, span) in [(0, (0, 3)), (7, (4, 7)), (8, (8, 111)), (111, (8, 111))] {
+            let chunk = Chunk::decode(&batch, offset, None, usize::MAX).unwrap();
+            assert_eq!((chunk.span.base_offset, chunk.span.last_offset), span);
+            assert!(chunk.record(offset).is_some());
+        }
     }
 }

@@ -19,7 +19,7 @@ const RECORD_BYTES: u64 = 256;
 /// The budget lowers no window below this number of records.
 const MIN_WINDOW: u64 = 100;
 
-/// The most share-partitions that decode at the same time. Each holds one decompressed batch outside the cache.
+/// The most share-partitions that decode at the same time. Each holds one chunk outside the cache.
 const MAX_DECODERS: usize = 4;
 
 /// See the module's documentation.

@@ -66,13 +66,15 @@ impl Counts {
     }
 
     fn add(&mut self, batch: &Batch, from: i64) -> Option<()> {
-        let section = batch.section(MAX_BYTES - self.bytes).ok()?;
-        self.bytes += batch.bytes().len().max(section.bytes().len());
-        let records = section.refs().map_while(Result::ok);
-        let records = records.filter(|it| it.offset >= from && !batch.header().is_control());
-        for record in records.take(MAX_RECORDS - self.records) {
+        let mut reader = batch.reader(MAX_BYTES - self.bytes).ok()?;
+        self.bytes += batch.bytes().len().max(reader.validate().ok()?);
+        reader.skip_before(from).ok()?;
+        while !batch.header().is_control()
+            && self.records < MAX_RECORDS
+            && let Some((_, key)) = reader.next_key().ok()?
+        {
             self.records += 1;
-            if let Some(key) = record.key {
+            if let Some(key) = key {
                 *self.keys.entry(key.to_vec()).or_default() += 1;
             }
         }

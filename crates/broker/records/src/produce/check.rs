@@ -1,23 +1,21 @@
-//! Whether a producer's batch may be appended, and in which codec. Pure.
+//! Whether a producer's batch may be appended, and in which codec.
+//!
+//! Every record is read. The header's largest timestamp is not trusted: retention and searches by time rely on it, and some
+//! producers do not set it.
 
 use bytes::{Bytes, BytesMut};
 use dlog_broker_coordinators::topics::TopicError;
 use dlog_broker_node::partitions::{AppendCondition, TopicSettings};
+use dlog_env::records::read_records;
+use dlog_env::run_queue::block_in_place;
 use dlog_storage::record::{
-    Batch, Compression, DeepRules, Fault, NO_TIMESTAMP, Recompress, RecordError, TimestampType,
-    condition, patch_max_timestamp, recompress_with,
+    Batch, Compression, Fault, NO_TIMESTAMP, Recompress, RecordError, RecordReader, RecordRules,
+    TimestampType, condition, patch_max_timestamp,
 };
 use kafka_protocol::ResponseError;
 
 /// Position of the magic byte, in old message formats too.
 const MAGIC_POSITION: usize = 16;
-
-/// Position of the largest timestamp in a batch v2.
-const MAX_TIMESTAMP_AT: usize = 35;
-
-/// Maximum number of invalid records of a batch that are named to the producer. Without a limit the answer could be many times as
-/// large as the request.
-const MAX_NAMED_RECORDS: usize = 10_000;
 
 /// Versions before this one cannot carry zstd (KIP-110).
 const ZSTD: i16 = 7;
@@ -83,6 +81,10 @@ impl From<TopicError> for BatchRefusal {
 impl From<RecordError> for BatchRefusal {
     fn from(error: RecordError) -> Self {
         let code = match error.fault() {
+            // The checksum was right, so the retry that follows CORRUPT_MESSAGE would fail again.
+            Fault::Corrupt if matches!(error, RecordError::Decompress { .. }) => {
+                ResponseError::InvalidRecord
+            }
             Fault::Corrupt => ResponseError::CorruptMessage,
             Fault::Invalid => ResponseError::InvalidRecord,
             Fault::Timestamp => ResponseError::InvalidTimestamp,
@@ -103,34 +105,6 @@ pub(super) struct Checked {
     pub(super) records: u64,
     /// The offset that its first record must get.
     pub(super) expected_offset: Option<i64>,
-}
-
-/// Position of the byte of a batch whose lowest bits name its codec.
-const CODEC_AT: usize = 22;
-const CODEC_MASK: u8 = 7;
-
-/// Reading the records of an uncompressed batch of this size takes less time than giving the thread's other tasks away.
-const MAX_QUICK_BYTES: usize = 32 << 10;
-
-/// Whether the check of the batch may take long: it may have to be decompressed or compressed, or it has many records to read.
-pub(super) fn may_take_long(
-    records: Option<&Bytes>,
-    settings: &TopicSettings,
-    now_ms: i64,
-) -> bool {
-    let bytes = records.map_or(&[][..], |bytes| bytes);
-    let codec = bytes.get(CODEC_AT).map_or(0, |byte| byte & CODEC_MASK);
-    if settings.compression.is_some_and(|to| to.id() != codec) {
-        return true;
-    }
-    if codec == Compression::None.id() && bytes.len() <= MAX_QUICK_BYTES {
-        return false;
-    }
-    let youngest = bytes.get(MAX_TIMESTAMP_AT..).and_then(<[u8]>::first_chunk);
-    settings.log.cleanup.compact
-        || settings.condition != AppendCondition::Off
-        || settings.timestamp_before_max_ms != i64::MAX
-        || youngest.is_some_and(|&bytes| i64::from_be_bytes(bytes) > latest_ms(settings, now_ms))
 }
 
 /// Checks the data that a producer sent for one partition: exactly one batch v2 that keeps the topic's rules.
@@ -162,13 +136,22 @@ pub(super) fn check(
             ),
         ));
     }
-    check_records(&batch, settings, now_ms)?;
-    let expected_offset = expected_offset(&batch, settings)?;
     let records = u64::try_from(batch.header().record_count).unwrap_or(0);
-    let bytes = match settings.compression {
-        Some(wanted) if wanted != codec => recompressed(&batch, wanted, settings, now_ms)?,
-        _ => batch.into_bytes(),
-    };
+    let (bytes, expected_offset) =
+        read_records(&batch, settings.max_decompressed_bytes, |reader| {
+            let facts = reader.check(&rules(settings, now_ms))?;
+            if !facts.violations.is_empty() {
+                return Err(BatchRefusal::of_records(facts.violations));
+            }
+            let expected_offset = expected_offset(reader, facts.has_condition, settings)?;
+            let bytes = match settings.compression {
+                Some(wanted) if wanted != codec => {
+                    block_in_place(|| recompressed(reader, wanted, settings, now_ms))?
+                }
+                _ => with_max_timestamp(&batch, facts.max_timestamp_ms, settings)?,
+            };
+            Ok((bytes, expected_offset))
+        })?;
     Ok(Checked {
         bytes,
         records,
@@ -177,16 +160,24 @@ pub(super) fn check(
 }
 
 /// The condition of a batch, in a topic that has conditions.
-fn expected_offset(batch: &Batch, settings: &TopicSettings) -> Result<Option<i64>, BatchRefusal> {
+fn expected_offset(
+    reader: &mut RecordReader<'_>,
+    has_condition: bool,
+    settings: &TopicSettings,
+) -> Result<Option<i64>, BatchRefusal> {
     let invalid = |message: &str| Err(BatchRefusal::new(ResponseError::InvalidRecord, message));
     if settings.condition == AppendCondition::Off {
         return Ok(None);
     }
     // A later commit would add records below an offset up to which another writer has read.
-    if batch.header().is_transactional() {
+    if reader.header().is_transactional() {
         return invalid("a topic with dlog.append.condition does not support transactions");
     }
-    let expected = condition::expected_offset(batch, settings.max_decompressed_bytes)?;
+    let expected = if has_condition {
+        condition::expected_offset(reader)?
+    } else {
+        None
+    };
     if expected.is_none() && settings.condition == AppendCondition::Required {
         return invalid(&format!(
             "the topic has dlog.append.condition=required: the first record of each batch needs the header {}",
@@ -247,46 +238,40 @@ fn with_create_time(batch: Batch, settings: &TopicSettings) -> Result<Batch, Rec
     Batch::from_bytes(bytes.freeze())
 }
 
-/// The largest timestamp that a record may have.
-fn latest_ms(settings: &TopicSettings, now_ms: i64) -> i64 {
-    match settings.timestamp_type {
-        TimestampType::CreateTime => now_ms.saturating_add(settings.timestamp_after_max_ms),
-        // The server sets another one.
-        TimestampType::LogAppendTime => i64::MAX,
+/// The topic's rules for single records.
+fn rules(settings: &TopicSettings, now_ms: i64) -> RecordRules {
+    RecordRules {
+        require_keys: settings.log.cleanup.compact,
+        timestamps_ms: match settings.timestamp_type {
+            TimestampType::CreateTime => {
+                now_ms.saturating_sub(settings.timestamp_before_max_ms)
+                    ..=now_ms.saturating_add(settings.timestamp_after_max_ms)
+            }
+            // The server sets another one.
+            TimestampType::LogAppendTime => i64::MIN..=i64::MAX,
+        },
     }
 }
 
-/// Checks the topic's rules for single records. For most topics the records need not be decoded, because the header has the
-/// largest timestamp.
-fn check_records(batch: &Batch, settings: &TopicSettings, now_ms: i64) -> Result<(), BatchRefusal> {
-    let latest_ms = latest_ms(settings, now_ms);
-    let is_late = batch.header().max_timestamp > latest_ms;
-    let by_producer = settings.timestamp_type == TimestampType::CreateTime;
-    let is_bounded = by_producer && settings.timestamp_before_max_ms != i64::MAX;
-    if !(is_late || is_bounded || settings.log.cleanup.compact) {
-        return Ok(());
+/// The bytes of a batch whose header has the largest timestamp of its records. They are copied only if the header is wrong.
+fn with_max_timestamp(
+    batch: &Batch,
+    max_timestamp_ms: i64,
+    settings: &TopicSettings,
+) -> Result<Bytes, RecordError> {
+    // The log writes its append time into the header.
+    if batch.header().max_timestamp == max_timestamp_ms
+        || settings.timestamp_type == TimestampType::LogAppendTime
+    {
+        return Ok(batch.bytes().clone());
     }
-    let rules = DeepRules {
-        max_uncompressed_bytes: settings.max_decompressed_bytes,
-        require_keys: settings.log.cleanup.compact,
-        timestamps_ms: by_producer
-            .then(|| now_ms.saturating_sub(settings.timestamp_before_max_ms)..=latest_ms),
-    };
-    match batch.validate_deep(&rules) {
-        Ok(_) if is_late => Err(BatchRefusal::new(
-            ResponseError::InvalidTimestamp,
-            "the batch header has a larger timestamp than its records, and it is too far in the future",
-        )),
-        Ok(_) => Ok(()),
-        Err(error) => Err(match batch.offending_records(&rules, MAX_NAMED_RECORDS) {
-            Ok(offending) if !offending.is_empty() => BatchRefusal::of_records(offending),
-            _ => error.into(),
-        }),
-    }
+    let mut bytes = BytesMut::from(&batch.bytes()[..]);
+    patch_max_timestamp(&mut bytes, TimestampType::CreateTime, max_timestamp_ms)?;
+    Ok(bytes.freeze())
 }
 
 fn recompressed(
-    batch: &Batch,
+    reader: &mut RecordReader<'_>,
     to: Compression,
     settings: &TopicSettings,
     now_ms: i64,
@@ -296,18 +281,18 @@ fn recompressed(
         level: settings.compression_level,
         log_append_time_ms: (settings.timestamp_type == TimestampType::LogAppendTime)
             .then_some(now_ms),
-        max_uncompressed_bytes: settings.max_decompressed_bytes,
+        max_batch_bytes: settings.max_message_bytes,
     };
-    let bytes = recompress_with(batch, &how)?;
-    if bytes.len() > settings.max_message_bytes {
-        let message = format!(
-            "The record batch has {} bytes in the topic's codec which exceeds the maximum configured value of {}.",
-            bytes.len(),
-            settings.max_message_bytes
-        );
-        return Err(BatchRefusal::new(ResponseError::MessageTooLarge, message));
-    }
-    Ok(bytes)
+    reader.recompress(&how).map_err(|error| match error {
+        RecordError::TooLarge { bytes } => {
+            let message = format!(
+                "The record batch has at least {bytes} bytes in the topic's codec which exceeds the maximum configured value of {}.",
+                settings.max_message_bytes
+            );
+            BatchRefusal::new(ResponseError::MessageTooLarge, message)
+        }
+        error => error.into(),
+    })
 }
 
 #[cfg(test)]
@@ -334,16 +319,8 @@ mod tests {
         let batch = builder.build().unwrap();
         for codec in ["producer", "lz4"] {
             let settings = topic("compression.type", codec);
-            assert!(!may_take_long(Some(&batch), &settings, 0));
             let checked = check(Some(batch.clone()), 9, &settings, 0).unwrap();
             assert_eq!(checked.bytes.as_ptr(), batch.as_ptr());
-        }
-        for (name, value) in [
-            ("compression.type", "zstd"),
-            ("compression.type", "uncompressed"),
-            ("cleanup.policy", "compact"),
-        ] {
-            assert!(may_take_long(Some(&batch), &topic(name, value), 0));
         }
     }
 }

@@ -9,13 +9,14 @@
 //! | step | module | uses |
 //! |---|---|---|
 //! | 1. refuse the request, or whole topics | `refusals` | |
-//! | 2. check and append each batch | `append` | `replicas`, `check` |
+//! | 2. check and append each batch | `append` | `effort`, `replicas`, `check` |
 //! | 3. wait for the disk and the followers | `pending` | `replica_timeout`, `deposed_leader` |
 //! | 4. encode the answer | `response` | |
 
 mod append;
 mod check;
 mod deposed_leader;
+mod effort;
 mod pending;
 mod refusals;
 mod replica_timeout;
@@ -24,10 +25,9 @@ mod response;
 mod schemas;
 mod transaction;
 
-use bytes::Bytes;
 use dlog_broker_context::Context;
 use dlog_broker_context::reply::{Outcome, Reply};
-use dlog_broker_node::partitions::{TopicRef, TopicSettings};
+use dlog_broker_node::partitions::TopicRef;
 use dlog_env::run_queue::block_in_place;
 use dlog_protocol::{ProtocolError, RawRequest};
 use kafka_protocol::ResponseError;
@@ -35,7 +35,8 @@ use kafka_protocol::messages::{ProduceRequest, TopicName};
 use uuid::Uuid;
 
 use append::{Clearance, Produced};
-use check::{BatchRefusal, Checked};
+use check::{BatchRefusal, Checked, check as check_batch};
+use effort::Effort;
 use refusals::Refusals;
 use schemas::Verdicts;
 use transaction::Admission;
@@ -84,14 +85,14 @@ pub async fn handle_waiting(
         admission,
         verdicts,
     };
-    produce(ctx, raw, request, &clearance)
+    produce(ctx, raw, request, &clearance).await
 }
 
 /// Answers Produce for all other requests.
 ///
 /// # Errors
 /// [`ProtocolError`] when the answer cannot be encoded.
-pub fn handle(
+pub async fn handle(
     ctx: &Context,
     raw: &RawRequest,
     request: ProduceRequest,
@@ -102,22 +103,34 @@ pub fn handle(
         admission: Admission::default(),
         verdicts: Verdicts::default(),
     };
-    produce(ctx, raw, request, &clearance)
+    produce(ctx, raw, request, &clearance).await
 }
 
 /// Appends the batches, and returns the reply or the future that waits for it.
-fn produce(
+async fn produce(
     ctx: &Context,
     raw: &RawRequest,
     request: ProduceRequest,
     clearance: &Clearance<'_>,
 ) -> Result<Outcome, ProtocolError> {
-    let acks = request.acks;
+    let (acks, effort) = (request.acks, Effort::of(&request));
+    let turn = if effort.decompresses() {
+        ctx.state.unpacked_batches.reserve().await
+    } else {
+        None
+    };
+    let append = || append::append_request(ctx, request, clearance);
     let Produced {
         mut response,
         pending,
         throttle,
-    } = append::append_request(ctx, request, clearance);
+    } = if effort.is_long() {
+        // This task waits, so the appends of its connection stay in order.
+        block_in_place(append)
+    } else {
+        append()
+    };
+    drop(turn);
     // Send the reply at once and delay the client's next request instead (KIP-219).
     ctx.connection.mute(throttle);
     // It includes the pause for the quota, which the connection has already charged.
@@ -148,23 +161,6 @@ fn produce(
         });
         Reply { waits, ..reply }
     })))
-}
-
-/// Checks a batch against the rules of its topic.
-fn check_batch(
-    records: Option<Bytes>,
-    version: i16,
-    settings: &TopicSettings,
-    now_ms: i64,
-) -> Result<Checked, BatchRefusal> {
-    let may_take_long = check::may_take_long(records.as_ref(), settings, now_ms);
-    let checking = || check::check(records, version, settings, now_ms);
-    if may_take_long {
-        // This task waits, so the appends of its connection stay in order.
-        block_in_place(checking)
-    } else {
-        checking()
-    }
 }
 
 /// A reason to refuse every batch of the request.

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dlog_broker_context::Context;
 use dlog_broker_node::partitions::HostedTopic;
-use dlog_env::run_queue::block_in_place;
-use dlog_storage::record::{Batch, Compression};
+use dlog_storage::record::Batch;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::TopicProduceData;
@@ -78,20 +77,14 @@ async fn verdict(
     deadline: Instant,
 ) -> Result<Checked, BatchRefusal> {
     let settings = topic.settings.load_full();
+    let turn = ctx.state.unpacked_batches.reserve().await;
     let checked = check_batch(records, ctx.version, &settings, ctx.state.now_ms())?;
+    drop(turn);
     let batch = Batch::from_bytes(checked.bytes.clone())?;
-    let unpacking = || batch.section(settings.max_decompressed_bytes);
-    let (records, _permit) = match batch.header().compression()? {
-        Compression::None => (unpacking()?, None),
-        _ => {
-            let permit = ctx.state.unpacked_batches.reserve().await;
-            (block_in_place(unpacking)?, permit)
-        }
-    };
     let registry = ctx.state.registry.get();
     let registry =
         registry.ok_or_else(|| undecided("the registry of this node has not started"))?;
-    let checking = registry.check(&topic.name, settings.schema_checks, records, deadline);
+    let checking = registry.check(&topic.name, settings.schema_checks, batch, deadline);
     let records = checking.await.map_err(|cause| undecided(&cause))?;
     let Some((index, reason)) = records.first() else {
         return Ok(checked);

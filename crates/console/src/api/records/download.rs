@@ -219,13 +219,13 @@ fn with_record<T>(
     offset: i64,
     read: impl FnOnce(&RecordRef<'_>) -> T,
 ) -> Result<Option<T>, RecordError> {
-    let section = batch.section(MAX_BATCH_BYTES)?;
-    if section.bytes().len() > MAX_BATCH_BYTES {
-        let bytes = section.bytes().len() as u64;
+    let mut reader = batch.reader(MAX_BATCH_BYTES)?;
+    let size_bytes = reader.validate()?;
+    if size_bytes > MAX_BATCH_BYTES {
+        let bytes = size_bytes as u64;
         return Err(RecordError::TooLarge { bytes });
     }
-    let found = section
-        .refs()
-        .find(|record| record.as_ref().map_or(true, |it| it.offset == offset));
-    Ok(found.transpose()?.map(|record| read(&record)))
+    reader.skip_before(offset)?;
+    let found = reader.next_record()?.filter(|it| it.offset == offset);
+    Ok(found.map(|record| read(&record)))
 }

@@ -93,12 +93,11 @@ fn with_values_in(answers: &[Fetched], mut holders: Holders, deadline: Instant) 
             if Instant::now() >= deadline {
                 return Err(too_slow());
             }
-            let section = batch
-                .section(MAX_BATCH_BYTES)
+            let mut reader = batch
+                .reader(MAX_BATCH_BYTES)
                 .map_err(ApiError::unavailable)?;
-            for record in section.refs() {
-                let record = record.map_err(ApiError::unavailable)?;
-                if let (Some(key), Some(_)) = (record.key, record.value)
+            while let Some((record, key)) = reader.next_key().map_err(ApiError::unavailable)? {
+                if let Some(key) = key.filter(|_| record.has_value)
                     && let Some(partitions) = holders.get_mut(key)
                 {
                     partitions.insert(fetched.partition);

@@ -174,9 +174,11 @@ fn has_key_with_schema(batch: &Batch) -> bool {
             .and_then(|key| Frame::read(Part::Key, key, record.headers()));
         frame.is_some_and(|it| it.name != SchemaName::Id(0))
     };
-    let section = batch.section(MAX_BATCH_BYTES);
-    !batch.header().is_control()
-        && section.is_ok_and(|it| it.refs().map_while(Result::ok).any(names_schema))
+    let Ok(mut reader) = batch.reader(MAX_BATCH_BYTES) else {
+        return false;
+    };
+    let mut results = std::iter::from_fn(|| reader.next_record().ok()?.map(names_schema));
+    !batch.header().is_control() && results.any(|has_schema| has_schema)
 }
 
 fn matches(searched: Searched, committed_only: bool) -> KeyMatches {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use dlog_client::{FetchAt, Fetched};
 use dlog_schemas::Budget;
-use dlog_storage::record::{Batch, Fault, RecordError, RecordRef};
+use dlog_storage::record::{Batch, Fault, RecordError, RecordReader};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_BATCH_BYTES;
@@ -401,11 +401,11 @@ impl Lane {
         if header.is_control() {
             return true;
         }
-        let scanned = batch.section(MAX_BATCH_BYTES).and_then(|section| {
-            let bytes = section.bytes().len();
+        let scanned = batch.reader(MAX_BATCH_BYTES).and_then(|mut reader| {
+            let bytes = reader.validate()?;
             let mut budgets = [(); 2].map(|()| Budget::for_batch(bytes));
             let uncommitted = piece.uncommitted.get(&header.base_offset).copied();
-            let kept = self.keep(section.refs(), uncommitted, round, &mut budgets);
+            let kept = self.keep(&mut reader, uncommitted, round, &mut budgets);
             let work = (bytes + budgets[0].spent() * DECODING_COST) * round.matcher.passes()
                 + budgets[1].spent();
             round.room_bytes = round.room_bytes.saturating_sub(work);
@@ -431,9 +431,9 @@ impl Lane {
         })
     }
 
-    fn keep<'a>(
+    fn keep(
         &mut self,
-        records: impl Iterator<Item = Result<RecordRef<'a>, RecordError>>,
+        reader: &mut RecordReader<'_>,
         uncommitted: Option<Uncommitted>,
         round: &mut Round<'_>,
         [for_matching, for_showing]: &mut [Budget; 2],
@@ -443,11 +443,8 @@ impl Lane {
             self.order == Order::Newest,
         );
         let (mut kept, mut is_all, mut reached_ms) = (VecDeque::new(), true, None);
-        for record in records {
-            let record = record?;
-            if !(self.range.from..self.range.to).contains(&record.offset) {
-                continue;
-            }
+        reader.skip_before(self.range.from)?;
+        while let Some(record) = reader.next_record()?.filter(|it| it.offset < self.range.to) {
             if reached_ms.is_none() || !is_backward {
                 reached_ms = Some(record.timestamp_ms);
             }
@@ -463,26 +460,37 @@ impl Lane {
                 if !is_backward {
                     break;
                 }
-                kept.pop_back();
+                kept.pop_front();
             }
-            match is_backward {
-                true => kept.push_front(record),
-                false => kept.push_back(record),
-            }
+            kept.push_back((record.offset, record.timestamp_ms));
         }
         self.range.reached_ms = reached_ms.or(self.range.reached_ms);
-        if let Some(last) = kept.back().filter(|_| !is_all) {
-            self.range.reached_ms = Some(last.timestamp_ms);
-            match is_backward {
-                true => self.range.to = last.offset,
-                false => self.range.from = last.offset + 1,
+        let last = if is_backward {
+            kept.front()
+        } else {
+            kept.back()
+        };
+        if let Some(&(offset, timestamp_ms)) = last.filter(|_| !is_all) {
+            self.range.reached_ms = Some(timestamp_ms);
+            if is_backward {
+                self.range.to = offset;
+            } else {
+                self.range.from = offset + 1;
             }
         }
-        let partition = self.range.partition;
-        self.matches.extend(kept.iter().map(|record| {
-            let mut lazy = Lazy::new(record, round.decoder, for_showing);
-            Record::new(partition, &mut lazy, uncommitted)
-        }));
+        let mut shown = Vec::with_capacity(kept.len());
+        reader.rewind();
+        for (offset, _) in kept {
+            reader.skip_before(offset)?;
+            if let Some(record) = reader.next_record()? {
+                let mut lazy = Lazy::new(&record, round.decoder, for_showing);
+                shown.push(Record::new(self.range.partition, &mut lazy, uncommitted));
+            }
+        }
+        if is_backward {
+            shown.reverse();
+        }
+        self.matches.extend(shown);
         Ok(is_all)
     }
 }

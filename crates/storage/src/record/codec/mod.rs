@@ -1,22 +1,25 @@
 //! Compresses and decompresses the records of a batch, one codec a file.
 //!
-//! Decompression is bounded by the caller: output beyond `max_bytes` is an error, found before
-//! more than that was kept. Each decoder must consume its input to the end, so that what follows
-//! the compressed data cannot hide in a batch.
+//! Both directions work in steps. A [`Decoder`] allocates nothing large by itself: it asks its caller for space and for windows.
+//! Output beyond the caller's limit is an error. Each decoder must consume its input to the end, so that what follows the
+//! compressed data cannot hide in a batch.
 
+mod decoder;
+mod encoder;
 mod gzip;
 mod lz4;
 mod snappy;
 mod zstd;
 
-use std::io::{self, Read};
-
 use dlog_disk::zeros;
 
 use super::{Compression, RecordError};
 
-/// The first buffer of a decompression; it grows as output comes.
-const FIRST_BUFFER_BYTES: usize = 64 << 10;
+pub(super) use decoder::{Contexts, Decoder, Step};
+pub(super) use encoder::Encoder;
+
+/// The first buffer of [`decompress`] is this many times as large as its input. It grows as output comes.
+const EXPECTED_RATIO: usize = 8;
 
 /// Appends `bytes`, compressed, to `out`.
 pub(super) fn compress(
@@ -25,90 +28,47 @@ pub(super) fn compress(
     bytes: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), RecordError> {
-    codec.check_level(level)?;
-    let done = match codec {
-        Compression::None => {
-            out.extend_from_slice(bytes);
-            Ok(())
-        }
-        Compression::Gzip => gzip::compress(level, bytes, out),
-        Compression::Snappy => snappy::compress(bytes, out),
-        Compression::Lz4 => lz4::compress(level, bytes, out),
-        Compression::Zstd => zstd::compress(level, bytes, out),
-    };
-    done.map_err(|error| RecordError::Compress {
-        codec,
-        reason: error.to_string(),
-    })
+    let mut encoder = Encoder::new(codec, level, bytes.len(), out)?;
+    encoder.write(bytes)?;
+    encoder.finish()
 }
 
-/// Decompresses all of `bytes` to at most `max_bytes`.
+/// Decompresses all of `bytes` to at most `max_bytes`, outside the memory budget.
 pub(super) fn decompress(
     codec: Compression,
     bytes: &[u8],
     max_bytes: usize,
 ) -> Result<Vec<u8>, RecordError> {
-    let result = match codec {
-        Compression::None if bytes.len() > max_bytes => Err(Stop::TooLarge),
-        Compression::None => Ok(bytes.to_vec()),
-        Compression::Gzip => gzip::decompress(bytes, max_bytes),
-        Compression::Snappy => snappy::decompress(bytes, max_bytes),
-        Compression::Lz4 => lz4::decompress(bytes, max_bytes),
-        Compression::Zstd => zstd::decompress(bytes, max_bytes),
+    let Some(mut decoder) = Decoder::new(codec, bytes, max_bytes) else {
+        let limit_bytes = max_bytes;
+        let copy = (bytes.len() <= max_bytes).then(|| bytes.to_vec());
+        return copy.ok_or(RecordError::DecompressedTooLarge { codec, limit_bytes });
     };
-    result.map_err(|stop| match stop {
-        Stop::TooLarge => RecordError::DecompressedTooLarge {
-            codec,
-            limit_bytes: max_bytes,
-        },
-        Stop::Damaged(reason) => RecordError::Decompress { codec, reason },
-    })
-}
-
-/// Why a decoder stopped.
-enum Stop {
-    /// There would be more output than allowed.
-    TooLarge,
-    /// The input is not what the codec writes.
-    Damaged(String),
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Self {
-        Self::Damaged(error.to_string())
-    }
-}
-
-/// Reads a decoder to its end, keeping at most `max_bytes` and allocating no more than that.
-fn read_bounded(mut decoder: impl Read, max_bytes: usize) -> Result<Vec<u8>, Stop> {
-    let mut out = Vec::new();
-    let mut filled = 0;
+    let (mut contexts, mut out, mut filled) = (Contexts::default(), Vec::new(), 0);
     loop {
-        // Twice as much each time, up to the limit.
-        let room = filled.max(FIRST_BUFFER_BYTES).min(max_bytes - filled);
-        if room == 0 {
-            // "Exactly the limit" and "beyond it" differ by what comes next.
-            return match decoder.read(&mut [0])? {
-                0 => Ok(out),
-                _ => Err(Stop::TooLarge),
-            };
-        }
-        out.reserve_exact(room);
-        zeros::resize(&mut out, filled + room);
-        while filled < out.len() {
-            let read = decoder.read(&mut out[filled..])?;
-            if read == 0 {
-                out.truncate(filled);
-                return Ok(out);
+        match decoder.read(&mut contexts, &mut out[filled..])? {
+            Step::Wrote(count) => filled += count,
+            Step::NeedsSpace(space) => {
+                let doubled = (2 * filled).max(bytes.len().saturating_mul(EXPECTED_RATIO));
+                let size = doubled.min(max_bytes).max(filled + space);
+                out.reserve_exact(size - out.len());
+                zeros::resize(&mut out, size);
             }
-            filled += read;
+            Step::NeedsWindow(_) => decoder.allow_window(),
+            Step::End => break,
         }
     }
+    out.truncate(filled);
+    // A cache may keep the buffer, and counts only its length.
+    if out.capacity() / 2 > out.len() {
+        out.shrink_to_fit();
+    }
+    Ok(out)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
     use proptest::prelude::*;
@@ -296,8 +256,9 @@ mod tests {
                 let mut changed = frame.clone();
                 changed[at / 8] ^= 1 << (at % 8);
                 if let Ok(ours) = decompress(Compression::Lz4, &changed, 1 << 20) {
-                    let theirs = read_bounded(FrameDecoder::new(&changed[..]), 1 << 20);
-                    assert_eq!(theirs.ok(), Some(ours), "bit {at}");
+                    let mut theirs = Vec::new();
+                    let read = FrameDecoder::new(&changed[..]).read_to_end(&mut theirs);
+                    assert!(read.is_ok() && theirs == ours, "bit {at}");
                 }
             }
         }

@@ -1,12 +1,15 @@
 //! Reads single records of a share-partition. All of it waits for the disk.
 
-use std::iter::Peekable;
+use std::collections::VecDeque;
 
-use dlog_storage::record::{Record, Records};
+use dlog_storage::record::{Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, Record, RecordError};
 
 use crate::share::read::{ReadLimits, read};
 use crate::share::{SharePart, ShareRefusal, decode};
 use crate::state::CoordinatorState;
+
+/// A page ends with the record that reaches this size in memory.
+const PAGE_BYTES: usize = 1 << 20;
 
 /// The content of the log at an offset. The numbers are the last offsets with the same content.
 #[derive(Debug)]
@@ -25,11 +28,11 @@ pub(in crate::share) struct Originals<'a> {
     state: &'a CoordinatorState,
     part: &'a SharePart,
     is_committed_only: bool,
-    /// The last offset and the remaining records of the batch that was read last.
-    open: Option<(i64, Peekable<Records>)>,
+    /// The last offset and the remaining records of the page that was read last.
+    open: Option<(i64, VecDeque<Record>)>,
     /// The last offset of the last batch that could not be decoded.
     unreadable_until: i64,
-    /// The size of all decoded batches. The returned records keep them in memory.
+    /// The size of all decoded batches.
     pub(in crate::share) decoded_bytes: usize,
 }
 
@@ -52,15 +55,10 @@ impl<'a> Originals<'a> {
     /// The content at an offset; `None` while it is downloaded.
     pub(in crate::share) fn at(&mut self, offset: i64) -> Result<Option<Original>, ShareRefusal> {
         if let Some((last, records)) = self.open.as_mut().filter(|(last, _)| offset <= *last) {
-            let offset_of = |it: &Result<Record, _>| it.as_ref().map_or(i64::MIN, |it| it.offset);
-            while records.next_if(|it| offset_of(it) < offset).is_some() {}
-            return Ok(Some(match records.next_if(|it| offset_of(it) == offset) {
-                Some(Ok(record)) => Original::Record(record),
-                _ => Original::Missing(
-                    records
-                        .peek()
-                        .map_or(*last, |it| offset_of(it).max(offset + 1) - 1),
-                ),
+            while records.pop_front_if(|it| it.offset < offset).is_some() {}
+            return Ok(Some(match records.pop_front_if(|it| it.offset == offset) {
+                Some(record) => Original::Record(record),
+                None => Original::Missing(records.front().map_or(*last, |it| it.offset - 1)),
             }));
         }
         let partition = self.part.partition();
@@ -86,13 +84,30 @@ impl<'a> Originals<'a> {
         if read.is_skipped(&batch) {
             return Ok(Some(Original::Skipped(last)));
         }
-        let Ok(section) = decode::open(&batch, self.part.max_decompressed_bytes(self.state)) else {
+        if self.read_page(&batch, offset).is_err() {
             self.decoded_bytes += batch.bytes().len();
             self.unreadable_until = last;
             return Ok(Some(Original::Unknown(last)));
-        };
-        self.decoded_bytes += section.bytes().len();
-        self.open = Some((last.max(offset), section.into_records().peekable()));
+        }
         self.at(offset)
+    }
+
+    /// Opens the records of a batch from `offset` on, as far as they fit a page.
+    fn read_page(&mut self, batch: &Batch, offset: i64) -> Result<(), RecordError> {
+        let mut reader = decode::open(batch, self.part.max_decompressed_bytes(self.state))?;
+        self.decoded_bytes += reader.validate()?;
+        reader.skip_before(offset)?;
+        let (mut records, mut page_bytes) = (VecDeque::new(), 0);
+        let mut last = batch.header().last_offset().max(offset);
+        while let Some(record) = reader.next_record()? {
+            records.push_back(record.to_record(DEFAULT_MAX_UNCOMPRESSED_BYTES)?);
+            page_bytes += record.owned_bytes();
+            if page_bytes >= PAGE_BYTES {
+                last = record.offset;
+                break;
+            }
+        }
+        self.open = Some((last, records));
+        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_metadata::schemas_topic::{self, SchemaChecks};
 use dlog_registry::{Call, Caller, Node, Registry};
-use dlog_storage::record::RecordSection;
+use dlog_storage::record::Batch;
 use tokio::time::Instant;
 
 use super::{another_address, http};
@@ -144,11 +144,11 @@ impl SchemaRegistry for ForBroker {
         &'a self,
         topic: &'a str,
         checks: SchemaChecks,
-        records: RecordSection,
+        batch: Batch,
         deadline: Instant,
     ) -> Answer<'a, Result<Vec<(i32, String)>, String>> {
         Box::pin(async move {
-            let checking = self.registry.check(topic, checks, records, deadline);
+            let checking = self.registry.check(topic, checks, batch, deadline);
             checking.await.map_err(|error| error.message)
         })
     }
