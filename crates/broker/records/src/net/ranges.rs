@@ -8,7 +8,6 @@ use std::os::fd::BorrowedFd;
 
 use bytes::Bytes;
 use dlog_broker_context::reply::ReplyPart;
-use rustix::io::Errno;
 
 use super::writer::WriteError;
 use crate::net::system::read_now;
@@ -102,10 +101,9 @@ pub(super) fn cached_bytes(file: BorrowedFd<'_>, position: u64, len: usize) -> u
     cached
 }
 
+/// Any error counts as not cached. Some file systems, such as overlayfs and ZFS, do not support the test.
 fn is_cached(file: BorrowedFd<'_>, position: u64) -> bool {
-    // Treat every other error as cached, for example that the file system does not support the test:
-    // `sendfile` then reports what is wrong.
-    read_now(file, &mut [0], position) != Err(Errno::AGAIN)
+    read_now(file, &mut [0], position).is_ok()
 }
 
 #[cfg(test)]
@@ -151,6 +149,16 @@ mod tests {
             load(&mut parts, 100).unwrap();
             assert_eq!(gathered(&parts, 100), whole);
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn nothing_counts_as_cached_on_a_file_system_that_cannot_tell() {
+        use std::os::fd::AsFd as _;
+
+        let file = std::fs::File::open("/proc/self/cmdline").unwrap();
+        assert!(read_now(file.as_fd(), &mut [0], 0).is_err());
+        assert_eq!(cached_bytes(file.as_fd(), 0, 1), 0);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! tokio worker waits for a disk. Small ranges are read into memory, so that many of them share one `sendmsg`.
 //!
 //! With TLS all ranges pass through memory. The worker reads those in the page cache, and the blocking pool reads the others.
-//! On systems other than Linux, the blocking pool reads all ranges.
+//! On systems other than Linux, and on file systems without `RWF_NOWAIT`, the blocking pool handles all ranges.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -151,6 +151,13 @@ pub(super) async fn run(
     }
 }
 
+/// Whether the blocking pool must read a range that `copy_small_ranges` has left. One visit serves many small ranges, which matters
+/// on a file system that cannot tell what is cached.
+fn must_load(part: &ReplyPart) -> bool {
+    let is_small = matches!(part, ReplyPart::File { file, len, .. } if *len <= COPIED_BYTES && file.descriptor().is_some());
+    is_small || !READS_WITHOUT_WAITING
+}
+
 /// Takes the next reply without registering a waker. Both halves are one task, and a task that wakes itself is scheduled again
 /// and wakes another worker.
 fn poll_queue(queue: &mut mpsc::Receiver<Box<Queued>>) -> Poll<Option<Box<Queued>>> {
@@ -230,7 +237,7 @@ impl ResponseWriter<'_> {
             let sent = match self.parts.front() {
                 None => return Ok(()),
                 Some(ReplyPart::Bytes(_)) => self.send_bytes(stream)?,
-                Some(ReplyPart::File { .. }) if !READS_WITHOUT_WAITING => {
+                Some(part) if must_load(part) => {
                     self.load_ranges().await?;
                     continue;
                 }
