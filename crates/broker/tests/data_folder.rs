@@ -3,6 +3,8 @@
 
 use crate::common;
 
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use common::{Server, batch, config, records, start, until};
@@ -37,6 +39,48 @@ fn metrics(server: &Server) -> String {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &server.broker.registry().lock()).unwrap();
     text
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_records_are_closed_to_other_accounts() {
+    let (dir, data) = stopped().await;
+    let mode = |name: &str| data.join(name).metadata().unwrap().mode() & 0o7777;
+    assert_eq!(["", "raft", "t-0"].map(mode), [0o700; 3]);
+
+    let stray = format!("old-0.{}-stray", uuid::Uuid::nil().simple());
+    let before_and_after = [
+        ("", 0o755, 0o755),
+        ("notes", 0o755, 0o755),
+        ("key-index", 0o755, 0o700),
+        (&stray, 0o750, 0o700),
+        // As Kubernetes leaves it for an `fsGroup`.
+        ("t-0", 0o2775, 0o2770),
+    ];
+    for (name, before, _) in before_and_after {
+        std::fs::create_dir_all(data.join(name)).unwrap();
+        std::fs::set_permissions(data.join(name), Permissions::from_mode(before)).unwrap();
+    }
+    let _server = restarted(dir).await;
+    for (name, _, after) in before_and_after {
+        assert_eq!(mode(name), after, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reserve_file_that_occupies_no_space_is_created_again() {
+    let (dir, data) = stopped().await;
+    let path = data.join(".reserve");
+    let len = 1 << 20;
+    std::fs::File::create(&path).unwrap().set_len(len).unwrap();
+    let mut config = config(dir.path());
+    let reserve_bytes = (16 * len).to_string();
+    config
+        .settings
+        .insert("dlog.disk.reserve.bytes".to_owned(), reserve_bytes);
+    let _server = Server::launch(Env::real(), config, dir).await;
+    let metadata = path.metadata().unwrap();
+    assert_eq!(metadata.len(), len);
+    assert!(metadata.blocks() * 512 >= len);
 }
 
 #[tokio::test(flavor = "multi_thread")]

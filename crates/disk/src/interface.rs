@@ -70,7 +70,7 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     /// The operating system's error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Creates a folder in an existing one, unless it exists. Durable after [`Disk::sync_dir`] on its
+    /// Creates a directory for its owner only, in an existing one, unless it exists. Durable after [`Disk::sync_dir`] on its
     /// parent.
     ///
     /// # Errors
@@ -78,12 +78,20 @@ pub trait Disk: Send + Sync + Debug {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.create_dir_all(path)
     }
-    /// Creates a folder and its missing parents, each durably linked into its parent.
+    /// Creates a directory and its missing parents for their owner only, each durably linked into its parent.
     ///
     /// # Errors
     /// The operating system's error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Lets only the owner of a folder open it. Does nothing on a disk without owners.
+    /// As [`Disk::create_dir_all`], but the umask decides who has access. For directories that several accounts may write to.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    fn create_shared_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.create_dir_all(path)
+    }
+    /// Closes an existing directory to all but its owner. A group that may write to it keeps its access, because a container with
+    /// an arbitrary user id relies on that. Does nothing on a disk without owners.
     ///
     /// # Errors
     /// The operating system's error, for example if the folder belongs to another account.
@@ -249,6 +257,7 @@ pub(crate) fn create_missing_dirs(
     disk: &dyn Disk,
     path: &Path,
     exists: &dyn Fn(&Path) -> bool,
+    create: &dyn Fn(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     if exists(path) {
         return Ok(());
@@ -262,9 +271,9 @@ pub(crate) fn create_missing_dirs(
             synced => synced?,
         }
     } else {
-        create_missing_dirs(disk, parent, exists)?;
+        create_missing_dirs(disk, parent, exists, create)?;
     }
-    disk.create_dir(path)?;
+    create(path)?;
     disk.sync_dir(parent)
 }
 

@@ -29,6 +29,7 @@ mod limits;
 mod mapping;
 pub mod planted;
 mod real;
+mod reserve;
 mod sim;
 pub mod system;
 mod unsynced;
@@ -45,6 +46,7 @@ pub use interface::{
 pub use limits::{explain_shortage, is_shortage, max_mappings, max_open_files};
 pub use mapping::Mapping;
 pub use real::RealDisk;
+pub use reserve::{is_hollow, reserve_space};
 pub use sim::{SimDisk, SimFault, SplitMix, each_seed};
 pub use system::types::{ExpectedUse, Space};
 pub use unsynced::UnsyncedDisk;

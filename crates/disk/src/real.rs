@@ -2,16 +2,23 @@
 
 #![expect(clippy::disallowed_methods, reason = "this is the seam")]
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::interface::create_missing_dirs;
 use crate::system;
 use crate::{DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Mapping, OpenMode, Space};
+
+/// The permission bits of each class of accounts.
+const OWNER: u32 = 0o700;
+const GROUP: u32 = 0o070;
+const OTHERS: u32 = 0o007;
+
+const GROUP_WRITE: u32 = 0o020;
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,15 +51,30 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        create_dir_if_missing(path)
+        create_dir_if_missing(path, OWNER)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        create_missing_dirs(self, path, &|path| path.is_dir())
+        create_missing_dirs(self, path, &Path::is_dir, &|path| self.create_dir(path))
+    }
+
+    fn create_shared_dir_all(&self, path: &Path) -> io::Result<()> {
+        let create = |path: &Path| create_dir_if_missing(path, OWNER | GROUP | OTHERS);
+        create_missing_dirs(self, path, &Path::is_dir, &create)
     }
 
     fn make_private(&self, dir: &Path) -> io::Result<()> {
-        fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
+        let metadata = fs::metadata(dir)?;
+        let mode = metadata.permissions().mode();
+        let excluded = if mode & GROUP_WRITE == 0 {
+            GROUP | OTHERS
+        } else {
+            OTHERS
+        };
+        if mode & excluded == 0 || !metadata.is_dir() {
+            return Ok(());
+        }
+        fs::set_permissions(dir, fs::Permissions::from_mode(mode & !excluded))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -122,8 +144,8 @@ impl Disk for RealDisk {
     }
 }
 
-fn create_dir_if_missing(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
+fn create_dir_if_missing(path: &Path, mode: u32) -> io::Result<()> {
+    match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         other => other,
     }

@@ -348,7 +348,7 @@ impl Disk for SimDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.state.lock().power()?;
         let exists = |path: &Path| self.state.lock().names.dir(path).is_ok();
-        create_missing_dirs(self, path, &exists)
+        create_missing_dirs(self, path, &exists, &|path| self.create_dir(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -36,7 +36,7 @@ impl Disk for UnsyncedDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        create_missing_dirs(self, path, &|path| path.is_dir())
+        create_missing_dirs(self, path, &Path::is_dir, &|path| self.create_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

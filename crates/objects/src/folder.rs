@@ -154,12 +154,13 @@ impl Folder {
     /// Creates the folders that a write needs first. They get all records, and the hashes of passwords.
     fn prepare(&self) -> io::Result<()> {
         if existing(self.disk.open_dir(&self.root))?.is_none() {
+            if let Some(parent) = self.root.parent().filter(|it| it.file_name().is_some()) {
+                self.disk.create_shared_dir_all(parent)?;
+            }
             self.disk.create_dir_all(&self.root)?;
-            // Some network file systems have no modes.
-            let _ = self.disk.make_private(&self.root);
         }
         let work = self.root.join(WORK);
-        self.disk.create_dir_all(&work)?;
+        self.disk.create_shared_dir_all(&work)?;
         self.make_private(&work);
         self.tidied.call_once(|| self.remove_leftovers(&work));
         Ok(())
@@ -220,7 +221,7 @@ impl Folder {
         let path = &self.root.join(name);
         let dir = path.parent().unwrap_or(&self.root);
         for _ in 0..RENAME_ATTEMPTS {
-            let renamed = self.disk.create_dir_all(dir).and_then(|()| {
+            let renamed = self.disk.create_shared_dir_all(dir).and_then(|()| {
                 if let Some((cluster, _)) = name.split_once('/') {
                     self.make_private(&self.root.join(cluster));
                 }

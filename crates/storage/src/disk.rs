@@ -17,7 +17,7 @@ pub use dlog_disk::is_shortage;
 pub use dlog_disk::{
     BoundedDisk, DirEntry, DirHandle, DirLock, Disk, DiskFile, ExpectedUse, Kept, KeptOpen,
     Mapping, OpenMode, RealDisk, Reopenable, SimDisk, SimFault, Space, SplitMix, UnsyncedDisk,
-    each_seed, max_mappings, max_open_files, read_exact_at, read_file,
+    each_seed, is_hollow, max_mappings, max_open_files, read_exact_at, read_file, reserve_space,
 };
 pub(crate) use dlog_disk::{LOCK_FILE, parent_of, write_zeros};
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -503,4 +504,16 @@ fn concurrent_writers_share_the_log() {
     all.sort();
     all.dedup();
     assert_eq!(all.len(), 800);
+}
+
+#[test]
+fn only_the_owner_can_open_the_directory_of_a_log() {
+    let parent = tempfile::tempdir().unwrap();
+    let (new, old) = (parent.path().join("new"), parent.path().join("old"));
+    fs::create_dir(&old).unwrap();
+    fs::set_permissions(&old, fs::Permissions::from_mode(0o755)).unwrap();
+    for dir in [new, old] {
+        Log::open(&dir, LogConfig::default()).unwrap();
+        assert_eq!(dir.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }

@@ -67,6 +67,7 @@ impl Folder {
         let may_be_unmounted = empty_directory::may_be_unmounted(&*logs.disk, &dir);
         logs.disk.create_dir_all(&dir).map_err(io("create", &dir))?;
         let lock = lock_dir(&*logs.disk, &dir)?;
+        close_subdirectories(&*logs.disk, &dir)?;
         disk_space::make_room_to_open(&*logs.disk, &dir, &values.disk);
         logs.flusher.observe(flush_metrics);
         let peer = peer.unwrap_or_default();
@@ -99,6 +100,29 @@ impl Folder {
             damage,
         })
     }
+}
+
+/// Closes the directories with records to other accounts: releases up to 0.4.0 created them for all to read.
+///
+/// An existing data directory keeps its own mode, because it may be a mount point or contain files of other programs.
+fn close_subdirectories(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let contains_records = |name: &str| match name.rsplit_once('-') {
+        _ if ["journal", "key-index"].contains(&name) => true,
+        Some((_, ending)) => ["delete", "stray"].contains(&ending) || ending.parse::<u32>().is_ok(),
+        None => false,
+    };
+    let mut failure = None;
+    for entry in disk.list(dir).map_err(io("list", dir))? {
+        if contains_records(&entry.name)
+            && let Err(error) = disk.make_private(&dir.join(&entry.name))
+        {
+            failure.get_or_insert((dir.join(entry.name), error));
+        }
+    }
+    if let Some((dir, error)) = failure {
+        tracing::warn!(event = "folder_not_private", dir = %dir.display(), %error, "other users of this machine can read a directory that contains records: set the mode of the data directory to 0700");
+    }
+    Ok(())
 }
 
 /// Whether a server has run on the data directory, which has partitions or knows other voters then. Does not need `raft/`.

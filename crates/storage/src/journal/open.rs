@@ -93,6 +93,8 @@ impl Journal {
             .transpose()?;
         let found = state::read(disk, &folder)?;
         if found != Found::Missing {
+            // Releases up to 0.4.0 created it for all to read. Only its owner can change that.
+            let _ = disk.make_private(&folder);
             // Replay may need the space.
             super::reserve::remove(disk, &folder);
             // After a kill, the rename of the state may not be synced yet. The guard has to agree with the durable state.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::JournalCore;
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, OpenMode, reserve_space};
 use crate::error::Result;
 use crate::segment::PAGE_BYTES;
 
@@ -61,7 +61,7 @@ impl JournalCore {
         }
         let mut held_bytes = self.reserve.bytes.lock();
         let created = disk.open(&self.folder.join(FILE_NAME), OpenMode::Create);
-        match created.and_then(|file| file.allocate(bytes)) {
+        match created.and_then(|file| reserve_space(&*file, bytes)) {
             Ok(()) => {
                 *held_bytes = bytes;
                 self.reserve.is_held.store(true, Ordering::Release);

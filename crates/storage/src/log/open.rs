@@ -92,7 +92,11 @@ impl Log {
         config.validate()?;
         let disk = &env.disk;
         match history {
-            History::Unknown => disk.create_dir_all(dir).context("create", dir)?,
+            History::Unknown => {
+                disk.create_dir_all(dir).context("create", dir)?;
+                // Releases up to 0.4.0 created it for all to read. Only its owner can change that.
+                let _ = disk.make_private(dir);
+            }
             History::NeverFlushed(_) => disk.create_dir(dir).context("create", dir)?,
             // Creating the folder would hide that the log is lost.
             History::Flushed => {}

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use dlog_metadata::configs::broker::DiskValues;
 use dlog_storage::LogEnv;
-use dlog_storage::disk::{Disk, OpenMode, Space};
+use dlog_storage::disk::{Disk, OpenMode, Space, is_hollow, reserve_space};
 use parking_lot::Mutex;
 
 pub use free_space::FillLimit;
@@ -242,13 +242,20 @@ fn log_level_change(before: Level, level: Level, space: Space, limits: &Limits) 
     }
 }
 
-/// Removes the reserve file before anything is opened, if the disk is too full for that.
+/// Removes the reserve file before anything is opened, if the disk is too full for that. Also removes one that occupies no space,
+/// as releases up to 0.4.0 created it on ZFS, so that the guard creates it again.
 pub fn make_room_to_open(disk: &dyn Disk, dir: &Path, settings: &DiskValues) {
+    let path = dir.join(RESERVE_FILE);
+    let file = disk.open(&path, OpenMode::Read);
+    if file.and_then(|file| is_hollow(&*file)).unwrap_or(false) {
+        // If the file stays, the next start tries again.
+        drop(disk.remove_file(&path));
+    }
     let limits = Limits::from(settings);
     if let Ok(space) = disk.space(dir) {
         let needed = limits.file_bytes(space.total_bytes);
         if space.free_bytes < needed {
-            release(disk, &dir.join(RESERVE_FILE));
+            release(disk, &path);
         }
     }
 }
@@ -272,7 +279,7 @@ fn update_reserve_file(disk: &dyn Disk, dir: &Path, space: Space, limits: &Limit
 fn hold(disk: &dyn Disk, path: &Path, bytes: u64) -> bool {
     let held = disk
         .open(path, OpenMode::Create)
-        .and_then(|file| file.allocate(bytes));
+        .and_then(|file| reserve_space(&*file, bytes));
     match held {
         Ok(()) => {
             tracing::debug!(path = %path.display(), bytes, "reserve file created");
