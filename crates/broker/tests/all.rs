@@ -15,6 +15,7 @@ mod connections;
 mod consumer_groups;
 mod coordinators;
 mod copies;
+mod corrupt_batches;
 mod data_folder;
 mod dev;
 mod empty_batches;

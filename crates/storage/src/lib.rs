@@ -26,6 +26,7 @@
 
 mod budget;
 pub mod checkpoint;
+mod checksum;
 mod compaction;
 mod config;
 pub mod disk;

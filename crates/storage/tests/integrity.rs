@@ -10,7 +10,7 @@ use dlog_storage::disk::{DirEntry, DirLock, Disk, DiskFile, OpenMode, SimDisk, S
 use dlog_storage::integrity::{
     DamagedSegment, Scrub, Scrubbed, SegmentRepair, repair_state_files, sound_batches,
 };
-use dlog_storage::record::BatchBuilder;
+use dlog_storage::record::{Batch, BatchBuilder};
 use dlog_storage::{AppendMode, FlushPolicy, Log, LogConfig, LogEnv, ReadLimit};
 
 use crate::common::env;
@@ -134,6 +134,138 @@ fn a_batch_with_known_damage_is_not_served() {
     assert_eq!(read(0).unwrap().len(), batch_bytes);
     assert!(read(1).unwrap_err().is_damage());
     assert_eq!(read(2).unwrap().len(), batch_bytes);
+}
+
+/// Reads like a consumer. Returns the bytes of all whole batches, and whether damage ended the reads.
+fn consume(log: &Log, max_bytes: usize, limit: ReadLimit) -> (Vec<u8>, bool) {
+    let (mut consumed, mut offset) = (Vec::new(), 0);
+    loop {
+        let read = match limit {
+            ReadLimit::Stable => log.read_committed(offset, max_bytes).map(|it| it.records),
+            _ => log.read_range(offset, max_bytes, limit),
+        };
+        let mut bytes = match read {
+            Ok(slice) if slice.is_empty() => return (consumed, false),
+            Ok(slice) => slice.to_bytes().unwrap(),
+            Err(error) => return (consumed, error.is_damage()),
+        };
+        while let Some(batch) = Batch::split_first(&mut bytes).unwrap() {
+            consumed.extend_from_slice(batch.bytes());
+            offset = batch.header().next_offset();
+        }
+    }
+}
+
+/// A follower with a batch at each offset, which has just started. The first `committed` batches are readable.
+fn restarted(offsets: &[i64], value_bytes: usize, committed: usize) -> (SimDisk, Arc<Log>) {
+    let disk = SimDisk::new();
+    let log = open(&disk);
+    log.follow(2).unwrap();
+    let last = *offsets.last().unwrap();
+    if last >= offsets.len() as i64 {
+        log.allow_holes_before(last).unwrap();
+    }
+    for offset in offsets {
+        let mut batch = BatchBuilder::new().base_offset(*offset).leader_epoch(2);
+        batch
+            .push(1, None, Some(&vec![7; value_bytes]), &[])
+            .unwrap();
+        let mode = AppendMode::Follower { leader_epoch: 2 };
+        log.append_batches(batch.build().unwrap(), mode).unwrap();
+    }
+    log.close().unwrap();
+    drop(log);
+    let log = open(&disk);
+    log.lead(3, true).unwrap();
+    log.advance_high_watermark(offsets[committed - 1] + 1)
+        .unwrap();
+    (disk, log)
+}
+
+#[test]
+fn a_read_ends_before_any_flipped_bit() {
+    for (limit, committed) in [
+        (ReadLimit::Stable, 4),
+        (ReadLimit::Acknowledged, 3),
+        (ReadLimit::End, 4),
+    ] {
+        let (disk, log) = restarted(&[0, 1, 2, 3], 3, committed);
+        let sound = disk.content(&segment()).unwrap();
+        let batch_bytes = sound.len() / 4;
+        for bit in 0..committed * batch_bytes * 8 {
+            flip(&disk, &segment(), bit);
+            let before = sound[..bit / 8 / batch_bytes * batch_bytes].to_vec();
+            for max_bytes in [0, 2 * batch_bytes - 1, 1 << 20] {
+                let consumed = consume(&log, max_bytes, limit);
+                let what = format!("bit {bit}, {max_bytes} bytes, {limit:?}");
+                assert_eq!(consumed, (before.clone(), true), "{what}");
+            }
+            flip(&disk, &segment(), bit);
+        }
+        assert_eq!(consume(&log, 1 << 20, ReadLimit::End), (sound, false));
+    }
+}
+
+#[test]
+fn a_base_offset_in_a_compacted_range_cannot_pass_its_neighbours() {
+    let offsets = [1, 4, 5, 9];
+    let (disk, log) = restarted(&offsets, 3, 4);
+    let sound = disk.content(&segment()).unwrap();
+    let batch_bytes = sound.len() / 4;
+    assert_eq!(consume(&log, 1, ReadLimit::End), (sound.clone(), false));
+    for (at, gap) in [0..4, 2..5, 5..9, 6..10].into_iter().enumerate() {
+        for bit in 0..63 {
+            if gap.contains(&(offsets[at] ^ 1 << bit)) {
+                continue;
+            }
+            let in_file = (at * batch_bytes + 7 - bit / 8) * 8 + bit % 8;
+            flip(&disk, &segment(), in_file);
+            for max_bytes in [0, 1 << 20] {
+                let (consumed, is_damaged) = consume(&log, max_bytes, ReadLimit::End);
+                let is_sound = sound[..at * batch_bytes].starts_with(&consumed);
+                assert!(is_sound && is_damaged, "batch {at}, bit {bit}");
+            }
+            flip(&disk, &segment(), in_file);
+        }
+    }
+}
+
+#[test]
+fn batches_that_need_several_reads_are_verified() {
+    let (disk, log) = restarted(&[0, 1, 2], 150_000, 3);
+    let sound = disk.content(&segment()).unwrap();
+    assert!(consume(&log, 1 << 20, ReadLimit::End) == (sound.clone(), false));
+    let batch_bytes = sound.len() / 3;
+    for byte in (0..sound.len()).step_by(20_011) {
+        flip(&disk, &segment(), byte * 8);
+        let (consumed, is_damaged) = consume(&log, 1 << 20, ReadLimit::End);
+        let expected = byte / batch_bytes * batch_bytes;
+        assert_eq!((consumed.len(), is_damaged), (expected, true));
+        flip(&disk, &segment(), byte * 8);
+    }
+}
+
+#[test]
+fn only_recent_appends_are_trusted() {
+    let (_disk, log) = restarted(&[0], 3, 1);
+    append(&log, 3, 3);
+    let is_trusted = |offset| {
+        let located = log.locate_range(offset, 1 << 20, ReadLimit::End).unwrap();
+        located.unverified.is_none()
+    };
+    assert_eq!([0, 1].map(is_trusted), [false, true]);
+    // Each reading advances the clock of the test by 1 ms.
+    assert!((0..4_000).any(|_| !is_trusted(1)));
+}
+
+#[test]
+fn a_truncation_before_the_verification_is_not_damage() {
+    let (_disk, log) = restarted(&[0, 1, 2], 3, 1);
+    let mut located = log.locate_range(1, 1 << 20, ReadLimit::End).unwrap();
+    log.follow(4).unwrap();
+    log.truncate_to(1).unwrap();
+    log.verify(&mut located, i64::MAX).unwrap();
+    assert!(located.is_empty());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Queues over the wire: share groups with dead letters, backoff, order per key and delays.
 #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
+mod damage;
 mod leaders;
 mod letters;
 mod monitoring;

@@ -133,6 +133,7 @@ pub(super) fn batches(
         let slice = match log.read_range(next, room, ReadLimit::Acknowledged) {
             Err(StorageError::OffsetOutOfRange { .. }) => return Err(Failed::Changed),
             Err(error) if error.is_offloaded() => return Err(Failed::Changed),
+            Err(error @ StorageError::Damaged { .. }) => return Err(damaged(led, next, &error)),
             slice => slice?,
         };
         if slice.is_empty()
@@ -161,7 +162,7 @@ pub(super) fn batches(
     Ok(next)
 }
 
-/// The header of the first batch, if that is whole. Its checksum is compared, so that damage on the disk stays out of the store.
+/// The header of the first batch, if that is whole. The log does not verify recent batches, but their uploads may outlive it.
 fn whole_batch(bytes: &[u8]) -> Result<Option<BatchHeader>, RecordError> {
     let header = match BatchHeader::parse(bytes) {
         Err(RecordError::Truncated { .. }) => return Ok(None),
@@ -173,7 +174,7 @@ fn whole_batch(bytes: &[u8]) -> Result<Option<BatchHeader>, RecordError> {
         .transpose()
 }
 
-fn damaged(led: &Led, offset: i64, error: &RecordError) -> Failed {
+fn damaged(led: &Led, offset: i64, error: &dyn std::error::Error) -> Failed {
     let way_out = match led.partition.report_damage(Some(offset)) {
         true => "this replica is repaired from another one",
         false => "`dlog log salvage` discards the damaged records",

@@ -2,6 +2,8 @@
 //!
 //! Readers take a snapshot of the segment list and of the offset they may read up to; they never wait for
 //! the writer.
+//!
+//! A range is first located, which reads only the index and a few headers, and then [verified](LogCore::verify).
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use super::LogCore;
 use super::compacted::Compacted;
 use super::context::LogContext;
-use super::integrity::sound_prefix_len;
+use super::integrity::Unverified;
 use super::notifier::Operation;
 use super::offloaded_range::OffloadedRange;
 use super::offsets::{BatchPlace, LogEnds, PublishedOffsets};
@@ -80,6 +82,8 @@ pub struct LogSlice {
     /// Size of the first batch. It is always complete, even if larger than the requested size, so that a
     /// consumer gets past it (KIP-74).
     pub first_batch_bytes: usize,
+    /// Set if the bytes must pass [`LogCore::verify`] before they are used.
+    pub unverified: Option<Box<Unverified>>,
 }
 
 impl LogSlice {
@@ -88,6 +92,7 @@ impl LogSlice {
             bytes: SliceBytes::Empty,
             base_offset: offset,
             first_batch_bytes: 0,
+            unverified: None,
         }
     }
 
@@ -149,14 +154,42 @@ pub struct TimestampOffset {
 
 impl LogCore {
     /// Raw batches from the one that holds `from`, at most `max_bytes` unless the first batch alone
-    /// is larger.
+    /// is larger. They end before the first damaged one, because all but [recent](Self::is_recent) batches are verified.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] before the log start or behind the log end, [`crate::record::RecordError::Offloaded`]
     /// between the log start and the local start, an I/O error, or [`StorageError::Damaged`].
     pub fn read_range(&self, from: i64, max_bytes: usize, limit: ReadLimit) -> Result<LogSlice> {
+        loop {
+            let mut slice = self.locate_range(from, max_bytes, limit)?;
+            if self.verify_all(&mut slice)? {
+                return Ok(slice);
+            }
+        }
+    }
+
+    /// As [`Self::read_range`], but reads no records. Pass the slice to [`Self::verify`] before you use its bytes.
+    ///
+    /// # Errors
+    /// As [`Self::read_range`].
+    pub fn locate_range(&self, from: i64, max_bytes: usize, limit: ReadLimit) -> Result<LogSlice> {
         let reader = self.reader();
         reader.retry_if_replaced(|segments| reader.range_in(segments, from, max_bytes, limit))
+    }
+
+    /// Verifies a slice to its end. Returns `false` if it must be located again, because the log was truncated.
+    pub(super) fn verify_all(&self, slice: &mut LogSlice) -> Result<bool> {
+        let was_empty = slice.is_empty();
+        self.verify(slice, i64::MAX)?;
+        Ok(was_empty || !slice.is_empty())
+    }
+
+    /// Whether the records from `offset` on were appended to the active segment in the last few seconds. Reading them needs
+    /// neither a verification nor the disk.
+    pub fn is_recent(&self, offset: i64) -> bool {
+        let recent = self.offsets.lock().recent_appends();
+        offset >= self.segments.load().last().base_offset()
+            && recent.contains(offset, self.context.now_ms())
     }
 
     /// The size of the log from the batch with this offset to its end, in bytes.
@@ -292,33 +325,59 @@ impl Reader<'_> {
             return Ok(LogSlice::empty(from));
         }
         let active = segments.last();
-        let (limit, remembered) = {
+        let (limit, remembered, recent, truncations) = {
             let ends = self.offsets.lock();
             (
                 self.position_of_limit(&ends, limit),
                 ends.remembered_batch(active.base_offset(), from),
+                ends.recent_appends(),
+                ends.truncations(),
             )
         };
         if from >= limit.offset {
             return Ok(LogSlice::empty(from));
         }
         let visible = visible_bytes(active, limit);
-        if let Some(batch) = remembered.filter(|batch| batch.position + batch.len <= visible) {
-            self.context.report_unreadable(active);
-            return file_slice(active, batch, visible, max_bytes);
-        }
-        let Some((segment, frame)) = self.frame_at(segments, from)? else {
-            return Ok(LogSlice::empty(from));
+        let (segment, first, visible) = match remembered {
+            Some(batch) if batch.position + batch.len <= visible => {
+                self.context.report_unreadable(active);
+                (&**active, batch, visible)
+            }
+            _ => {
+                let Some((segment, frame)) = self.frame_at(segments, from)? else {
+                    return Ok(LogSlice::empty(from));
+                };
+                self.context.report_unreadable(segment);
+                let visible = visible_bytes(segment, past_sealed_end(segments, limit));
+                if frame.end() > visible {
+                    if frame.last_offset < limit.offset {
+                        // With a damaged length, the batch might never become visible.
+                        check_checksum(segment, &frame)?;
+                    }
+                    return Ok(LogSlice::empty(from));
+                }
+                if segment.format() == Format::V1 {
+                    return converted_slice(segment, &frame, visible, max_bytes);
+                }
+                (segment, BatchPlace::from(&frame), visible)
+            }
         };
-        self.context.report_unreadable(segment);
-        let visible = visible_bytes(segment, past_sealed_end(segments, limit));
-        if frame.end() > visible {
-            return Ok(LogSlice::empty(from));
+        let mut slice = file_slice(segment, first, visible, max_bytes)?;
+        let is_trusted = segment.base_offset() == active.base_offset()
+            && !segment.has_damage()
+            && recent.contains(from, self.context.now_ms());
+        if !is_trusted {
+            let at = segments.containing(segment.base_offset());
+            let sealed_at = segments.get(at + 1).map(|next| next.base_offset());
+            slice.unverified = Some(Box::new(Unverified {
+                segment: segments[at].clone(),
+                from,
+                visible_bytes: visible,
+                end_offset: limit.offset.min(sealed_at.unwrap_or(i64::MAX)),
+                truncations,
+            }));
         }
-        match segment.format() {
-            Format::V2 => file_slice(segment, BatchPlace::from(&frame), visible, max_bytes),
-            Format::V1 => converted_slice(segment, &frame, visible, max_bytes),
-        }
+        Ok(slice)
     }
 
     fn position_of_limit(&self, ends: &LogEnds, limit: ReadLimit) -> LogPosition {
@@ -543,26 +602,21 @@ fn file_slice(
         position: first.position,
         len,
     };
-    let slice = LogSlice {
+    Ok(LogSlice {
         bytes,
         base_offset: first.base_offset,
         first_batch_bytes,
-    };
-    if segment.has_damage() {
-        return without_damage(slice, segment, first.position);
-    }
-    Ok(slice)
+        unverified: None,
+    })
 }
 
-/// Ends a slice before its first damaged batch. Some clients would pass that batch to their application.
 #[cold]
-fn without_damage(mut slice: LogSlice, segment: &Segment, position: u64) -> Result<LogSlice> {
-    let len = sound_prefix_len(&slice.to_bytes().context("read", segment.path())?);
-    if len == 0 {
-        return Err(segment.damaged(position, "the checksum of the batch is wrong".to_owned()));
+fn check_checksum(segment: &Segment, frame: &Frame) -> Result<()> {
+    if frame.checksum_holds(&frame_bytes(segment, frame)?) {
+        return Ok(());
     }
-    slice.truncate(len);
-    Ok(slice)
+    let reason = "the length or the checksum of the batch is wrong".to_owned();
+    Err(segment.damaged(frame.position, reason))
 }
 
 /// How many messages of a v1 segment are converted into one batch at most.
@@ -598,6 +652,7 @@ fn converted_slice(
         bytes: SliceBytes::Memory(bytes),
         base_offset: first.base_offset,
         first_batch_bytes,
+        unverified: None,
     })
 }
 

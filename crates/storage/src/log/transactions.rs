@@ -43,6 +43,19 @@ impl LogCore {
     /// # Errors
     /// As [`LogCore::read_range`] and [`LogCore::aborted_transactions`].
     pub fn read_committed(&self, from: i64, max_bytes: usize) -> Result<Committed> {
+        loop {
+            let mut committed = self.locate_committed(from, max_bytes)?;
+            if self.verify_all(&mut committed.records)? {
+                return Ok(committed);
+            }
+        }
+    }
+
+    /// As [`LogCore::read_committed`], but reads no records. Pass them to [`LogCore::verify`] before you use their bytes.
+    ///
+    /// # Errors
+    /// As [`LogCore::read_committed`].
+    pub fn locate_committed(&self, from: i64, max_bytes: usize) -> Result<Committed> {
         let reader = self.reader();
         loop {
             let read = |segments: &SegmentList| reader.committed_in(segments, from, max_bytes);

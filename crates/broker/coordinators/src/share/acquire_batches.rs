@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use dlog_broker_node::error::storage_error_code;
 use dlog_share::{Acquire, AcquireMode, Acquired, Span};
 use dlog_storage::{Log, SliceBytes};
 
-use super::read::{ReadBatches, ReadLimits, span_of};
+use super::read::{ReadBatches, ReadLimits, read_error, span_of};
 use super::workers::{Allowance, FetchLimit, Permission};
 use super::{SharePart, ShareRefusal};
 use crate::state::CoordinatorState;
@@ -61,8 +60,11 @@ impl SharePart {
     /// Whether the next read may have to wait for a disk.
     pub fn is_far_behind(self: &Arc<Self>, state: &Arc<CoordinatorState>) -> bool {
         let next = self.step(state, |core, now| core.next_fetch_offset(&now.rules));
-        let end = self.partition().log().ok().map(|log| log.high_watermark());
-        matches!((next, end), (Some(Some(next)), Some(end)) if end - next > FAR_BEHIND)
+        let both = next.flatten().zip(self.partition().log().ok());
+        both.is_some_and(|(next, log)| {
+            let behind = log.high_watermark() - next;
+            behind > FAR_BEHIND || (behind > 0 && !log.is_recent(next))
+        })
     }
 
     /// Bytes that could be read now, up to `max_bytes`.
@@ -82,10 +84,10 @@ impl SharePart {
         let Some(from) = self.next_offset(state, log) else {
             return Ok(0);
         };
-        match log.read_range(from, take.max_bytes, limits_of(take).end) {
+        match log.locate_range(from, take.max_bytes, limits_of(take).end) {
             Ok(slice) => Ok(slice.len()),
             Err(error) if error.is_offloaded() => Ok(take.max_bytes),
-            Err(error) => Err(storage_error_code(&error).into()),
+            Err(error) => Err(read_error(self.partition(), from, &error)),
         }
     }
 

@@ -144,7 +144,11 @@ pub(super) fn read(
         max_bytes: take.max_bytes,
         is_first: true,
     };
-    let from_disk = |from| log.read_range(from, take.max_bytes, take.end);
+    let from_disk = |from| {
+        let mut slice = log.locate_range(from, take.max_bytes, take.end)?;
+        log.verify(&mut slice, last_wanted(from))?;
+        Ok(slice)
+    };
     let (from, slice, aborted) = match read_records(Some(remote), partition, request, from_disk)? {
         RecordRead::Disk(from, Ok(slice)) => (from, slice, None),
         RecordRead::Store(read) => (from, read.records, Some(read.aborted)),
@@ -155,7 +159,7 @@ pub(super) fn read(
         }
         // The log was cut meanwhile. The next attempt takes that into account.
         RecordRead::Disk(_, Err(StorageError::OffsetOutOfRange { .. })) => return Ok(None),
-        RecordRead::Disk(_, Err(error)) => return Err(storage_error_code(&error).into()),
+        RecordRead::Disk(from, Err(error)) => return Err(read_error(partition, from, &error)),
     };
     if slice.is_empty() {
         return Ok(None);
@@ -186,6 +190,22 @@ pub(super) fn read(
         spans,
         aborted,
     }))
+}
+
+/// The error for a member whose records cannot be read. The log has already requested its repair.
+pub(super) fn read_error(partition: &Partition, offset: i64, error: &StorageError) -> ShareRefusal {
+    if !matches!(error, StorageError::Damaged { .. }) {
+        return storage_error_code(error).into();
+    }
+    tracing::error!(event = "fetch_failed", topic = %partition.topic, partition = partition.index, offset, %error, "fetch failed");
+    if partition.has_other_replicas() {
+        // Clients retry until the segment is repaired, or another node leads.
+        return ResponseError::KafkaStorageError.into();
+    }
+    ShareRefusal {
+        error: ResponseError::CorruptMessage,
+        message: Some("a batch is corrupt on the broker's disk, and no other replica exists"),
+    }
 }
 
 /// An empty batch stands for its last offset only. After a recovery it spans a billion, which members would acquire one by one.

@@ -31,7 +31,7 @@ pub(super) fn begins_empty(slice: &LogSlice) -> bool {
 }
 
 /// The headers in a chunk of a slice that begins with a batch at `position`. They end before the first one that cannot be read;
-/// the client reports that damage.
+/// the verification of the slice reports that damage.
 fn headers_at(slice: &LogSlice, position: usize) -> Vec<BatchHeader> {
     let len = slice.len().saturating_sub(position).min(CHUNK_BYTES);
     let bytes = match &slice.bytes {
@@ -131,6 +131,7 @@ pub(super) fn placeholder_until(
         base_offset,
         first_batch_bytes: bytes.len(),
         bytes: SliceBytes::Memory(bytes),
+        unverified: None,
     })
 }
 

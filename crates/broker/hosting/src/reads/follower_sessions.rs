@@ -263,6 +263,23 @@ impl Session {
         results
     }
 
+    /// Verifies the records in the results of [`Self::look`]. Blocks on the disk.
+    pub fn verify(&mut self, results: &mut [FetchedPartition]) {
+        for looked in results.iter_mut().filter(|it| it.is_unverified()) {
+            let located_bytes = looked.size_bytes();
+            looked.verify();
+            if let TopicKey::Id(id) = looked.topic
+                && let Some((_, copied)) = self.copied.find((id, looked.index))
+            {
+                copied.has_read_to_end &= looked.size_bytes() == located_bytes;
+                if let Some(error) = looked.error {
+                    copied.target.release(error);
+                    copied.must_send = true;
+                }
+            }
+        }
+    }
+
     /// Continues after these results as if the follower had asked for their ends, and notes those in them. Returns `false`, and
     /// changes nothing, if only the follower can say how to continue.
     pub fn advance(&mut self, results: &mut [FetchedPartition]) -> bool {

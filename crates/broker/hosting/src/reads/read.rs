@@ -1,4 +1,6 @@
 //! Reads what each partition of a fetch has at the moment.
+//!
+//! A look only locates the records, because a waiting fetch may look many times. *Each result is verified before it is sent.*
 
 use std::sync::{Arc, OnceLock};
 
@@ -170,6 +172,7 @@ impl Target {
             preferred: None,
             aborted: (up_to == ReadLimit::Stable).then(Vec::new),
             records: SliceBytes::Empty,
+            unverified: None,
             is_placeholder: false,
             is_loading: false,
             is_offloaded: false,
@@ -263,6 +266,14 @@ impl Target {
         // records' offsets.
         looked.set_offsets(log, up_to);
         if fits(&slice, limit, is_first) {
+            if slice.unverified.is_some() {
+                looked.unverified = Some(Box::new(UnverifiedRecords {
+                    topic: topic.clone(),
+                    partition: partition.clone(),
+                    offset: wanted.offset,
+                    slice: slice.clone(),
+                }));
+            }
             looked.records = slice.bytes;
             if let Some(transactions) = &mut looked.aborted {
                 *transactions = aborted;
@@ -368,9 +379,9 @@ fn read_from(
     up_to: ReadLimit,
 ) -> Result<Committed, StorageError> {
     if up_to == ReadLimit::Stable {
-        return log.read_committed(offset, limit);
+        return log.locate_committed(offset, limit);
     }
-    let records = log.read_range(offset, limit, up_to)?;
+    let records = log.locate_range(offset, limit, up_to)?;
     Ok(Committed {
         records,
         aborted: Vec::new(),
@@ -380,6 +391,23 @@ fn read_from(
 /// Only the first partition with records may exceed the limits, by one batch (KIP-74).
 fn fits(slice: &LogSlice, limit: usize, is_first: bool) -> bool {
     !slice.is_empty() && (is_first || slice.first_batch_bytes <= limit)
+}
+
+/// Records that were located, with their origin.
+#[derive(Clone, Debug)]
+struct UnverifiedRecords {
+    topic: Arc<HostedTopic>,
+    partition: Arc<Partition>,
+    offset: i64,
+    slice: LogSlice,
+}
+
+impl UnverifiedRecords {
+    fn verify(mut self) -> Result<SliceBytes, ResponseError> {
+        let verified = self.partition.log()?.verify(&mut self.slice, i64::MAX);
+        verified.map_err(|error| refusal(&self.topic, &self.partition, self.offset, &error))?;
+        Ok(self.slice.bytes)
+    }
 }
 
 /// The result for one partition.
@@ -400,6 +428,8 @@ pub struct FetchedPartition {
     /// The client should read from this replica from now on.
     pub preferred: Option<NodeId>,
     pub records: SliceBytes,
+    /// Set until `records` may be sent.
+    unverified: Option<Box<UnverifiedRecords>>,
     /// Whether `records` only stands for offsets without records.
     is_placeholder: bool,
     /// Whether the records are being downloaded. The end of the download wakes the partition's fetches.
@@ -428,12 +458,26 @@ impl FetchedPartition {
         self.log_start = log.log_start_offset();
     }
 
+    /// Whether [`Self::verify`] has work to do.
+    pub fn is_unverified(&self) -> bool {
+        self.unverified.is_some()
+    }
+
+    /// Ends the records before the first damaged batch, or replaces them with an error. Blocks on the disk.
+    pub(super) fn verify(&mut self) {
+        match self.unverified.take().map(|it| it.verify()) {
+            Some(Ok(records)) => self.records = records,
+            Some(Err(error)) => self.refuse(error),
+            None => {}
+        }
+    }
+
     /// Replaces the records and offsets with an error.
     pub fn refuse(&mut self, error: ResponseError) {
         (self.error, self.records) = (Some(error), SliceBytes::Empty);
         (self.high_watermark, self.last_stable, self.log_start) = (-1, -1, -1);
         (self.diverging, self.doubted_epoch) = (None, None);
-        (self.preferred, self.aborted) = (None, None);
+        (self.preferred, self.aborted, self.unverified) = (None, None, None);
     }
 
     /// Whether the client has to get it at once, however few records the fetch has.
@@ -489,6 +533,16 @@ impl Evaluation {
             evaluation.results.push(looked);
         }
         evaluation
+    }
+
+    /// Whether [`Self::verify`] has work to do.
+    pub fn is_unverified(&self) -> bool {
+        self.results.iter().any(FetchedPartition::is_unverified)
+    }
+
+    /// Verifies the records of all partitions. Blocks on the disk.
+    pub fn verify(&mut self) {
+        self.results.iter_mut().for_each(FetchedPartition::verify);
     }
 
     /// Whether the fetch can be answered now.

@@ -114,17 +114,25 @@ async fn wait_for_results(
         while let Ok(news) = fetch.session.news.try_recv() {
             fetch.session.apply_news(news);
         }
-        let mut results;
-        if fetch.session.is_far_behind() {
-            // Finding the place of an old offset may read an index from the disk.
+        // Finding the place of an old offset may read an index from the disk.
+        let is_far = fetch.session.is_far_behind();
+        let mut results = if is_far {
+            Vec::new()
+        } else {
+            fetch.session.look(&ctx.state, most)
+        };
+        if is_far || results.iter().any(FetchedPartition::is_unverified) {
+            let began = Instant::now();
             (fetch, results) = ctx
                 .blocking(move |state| {
-                    let results = fetch.session.look(state, most);
+                    if is_far {
+                        results = fetch.session.look(state, most);
+                    }
+                    fetch.session.verify(&mut results);
                     (fetch, results)
                 })
                 .await;
-        } else {
-            results = fetch.session.look(&ctx.state, most);
+            waits.disk += began.elapsed();
         }
         let session = &mut fetch.session;
         let must_answer = !results.is_empty() || session.answer_now || now >= deadline;

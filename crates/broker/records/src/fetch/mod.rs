@@ -27,12 +27,10 @@ use dlog_broker_hosting::reads::session_partitions::{Configuration, Occasion};
 use dlog_broker_hosting::reads::wanted::{TOPIC_IDS, Wanted};
 use dlog_broker_node::metrics::Waits;
 use dlog_broker_node::partitions::Waiting;
-use dlog_broker_uploads::Remote;
 use dlog_metadata::{BrokerImage, Endpoint, MetadataImage};
 use dlog_protocol::{ProtocolError, RawRequest};
 use dlog_security::AccessMode;
 use dlog_security::acl::{Operation, Resource};
-use dlog_storage::disk::Disk;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
@@ -80,6 +78,15 @@ pub async fn handle(ctx: &Context, raw: &RawRequest) -> Result<Outcome, Protocol
         .asked(|| ctx.state.monotonic_ms(), positions);
     let mut waits = Waits::default();
     let mut evaluation = evaluate(&request, ctx, &mut plan, targets, &mut waits).await;
+    if evaluation.is_unverified() {
+        let began = Instant::now();
+        let verifying = ctx.blocking(move |_| {
+            evaluation.verify();
+            evaluation
+        });
+        evaluation = verifying.await;
+        waits.disk += began.elapsed();
+    }
     refuse_revoked(&ctx.rights(), &checked_in, &mut evaluation.results);
     deposed_leader::resolve(&ctx.state.cluster, &mut evaluation.results).await;
     let sessions = &ctx.state.fetch_sessions;
@@ -313,18 +320,20 @@ async fn first_look(
     limits: Limits,
     waits: &mut Waits,
 ) -> (Evaluation, Vec<Target>) {
-    let is_far = targets.iter().any(|target| target.is_far_behind());
-    let look = move |remote: &Remote, disk: &dyn Disk| {
-        (Evaluation::of(&targets, limits, remote, disk), targets)
-    };
-    if is_far {
-        let began = Instant::now();
-        let looked = ctx
-            .blocking(move |state| look(&state.remote, &*state.env.disk))
-            .await;
-        waits.disk = began.elapsed();
-        looked
-    } else {
-        look(&ctx.state.remote, &*ctx.state.env.disk)
+    if !targets.iter().any(|target| target.is_far_behind()) {
+        let evaluation = Evaluation::of(&targets, limits, &ctx.state.remote, &*ctx.state.env.disk);
+        return (evaluation, targets);
     }
+    let began = Instant::now();
+    let looking = ctx.blocking(move |state| {
+        let mut evaluation = Evaluation::of(&targets, limits, &state.remote, &*state.env.disk);
+        if evaluation.is_enough(limits) {
+            // This saves a second visit to the blocking pool.
+            evaluation.verify();
+        }
+        (evaluation, targets)
+    });
+    let looked = looking.await;
+    waits.disk = began.elapsed();
+    looked
 }

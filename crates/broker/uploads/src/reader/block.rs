@@ -105,6 +105,7 @@ impl Block {
             bytes: SliceBytes::Memory(self.bytes.slice(place.start..end)),
             base_offset: first.base_offset,
             first_batch_bytes: place.len(),
+            unverified: None,
         };
         Some((slice, last.next_offset()))
     }

@@ -1,13 +1,14 @@
 //! Finds and repairs damage in a log. For the broker only: these items may change in any release.
 //!
 //! `scrub` verifies segments, `repair` rebuilds one, and `source` reads the batches that another replica needs for that.
-//! `state_files` verifies and rewrites the other files that a log needs.
+//! `state_files` verifies and rewrites the other files that a log needs. `verify` checks the batches of a read.
 
 pub(crate) mod completeness;
 mod repair;
 mod scrub;
 mod source;
 mod state_files;
+mod verify;
 
 use std::path::PathBuf;
 
@@ -15,9 +16,9 @@ pub use crate::unreadable::{is_media_error, is_unreadable, read_or_zeros};
 pub use completeness::{ReplicaContext, may_be_incomplete};
 pub use repair::SegmentRepair;
 pub use scrub::{DamagedSegment, Scrub, Scrubbed};
-pub(super) use source::sound_prefix_len;
 pub use source::{sound_batches, sound_batches_in};
 pub use state_files::repair_state_files;
+pub use verify::Unverified;
 
 pub use super::notifier::{FailureListener, Operation};
 pub use crate::page_cache::reconcile_file;

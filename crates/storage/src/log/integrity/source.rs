@@ -27,7 +27,7 @@ pub fn sound_batches(log: &LogCore, offset: i64, max_bytes: usize) -> Result<Byt
 }
 
 /// The size of the leading batches that are complete and have a valid checksum.
-pub(in crate::log) fn sound_prefix_len(bytes: &Bytes) -> usize {
+fn sound_prefix_len(bytes: &Bytes) -> usize {
     let (mut rest, mut len) = (bytes.clone(), 0);
     while let Ok(Some(batch)) = Batch::split_first(&mut rest)
         && batch.verify_crc().is_ok()

@@ -12,6 +12,7 @@ mod commit;
 mod entry_buffer;
 mod flush;
 mod places;
+mod recent_appends;
 mod stable;
 mod truncations;
 
@@ -32,6 +33,7 @@ use crate::error::{Result, StorageError};
 use crate::position::LogPosition;
 use crate::producer_state::Completed;
 use commit::CommitMark;
+use recent_appends::RecentAppends;
 use stable::PendingMarker;
 use truncations::Truncations;
 
@@ -52,6 +54,7 @@ pub(super) struct LogEnds {
     /// Number of truncations so far.
     truncations: u64,
     recent_truncations: Truncations,
+    recent_appends: RecentAppends,
     /// First record of the earliest open transaction.
     first_open: Option<LogPosition>,
     /// Transactions whose end marker is not acknowledged, by first offset.
@@ -72,6 +75,15 @@ impl LogEnds {
     /// Number of truncations so far.
     pub(super) fn truncations(&self) -> u64 {
         self.truncations
+    }
+
+    pub(super) fn recent_appends(&self) -> RecentAppends {
+        self.recent_appends
+    }
+
+    /// Notes the time of an append, before [`Self::advance_end`] publishes it.
+    pub(super) fn note_append_time(&mut self, now_ms: i64) {
+        self.recent_appends.note(self.end.offset, now_ms);
     }
 
     /// Moves the log end to `end`, after a roll or after `frames` were stored. `completed` are the transactions that the frames
@@ -114,6 +126,7 @@ impl LogEnds {
     ) {
         (self.end, self.durable, self.synced) = (end, end, Some(end));
         self.truncations += 1;
+        self.recent_appends = RecentAppends::NONE;
         self.recent_truncations.note(self.truncations, first_cut);
         self.first_open = first_open;
         // The others are gone, and those that stay are durable now, which is enough without replicas.
@@ -152,6 +165,7 @@ impl PublishedOffsets {
                 enrolled: None,
                 truncations: 0,
                 recent_truncations: Truncations::default(),
+                recent_appends: RecentAppends::NONE,
                 first_open,
                 pending_markers: BTreeMap::new(),
                 commit: None,

@@ -96,6 +96,7 @@ impl WriterGuard<'_> {
             frames,
             &completed.unwrap_or_default(),
             may_journal,
+            Some(now_ms),
         );
     }
 }
@@ -119,13 +120,14 @@ impl WriterState {
         self.role.check(mode, self.is_mirrored)
     }
 
-    /// Moves the published log end to the writer's position.
+    /// Moves the published log end to the writer's position. `appended_ms` is the time of the append, and `None` after a roll.
     pub(super) fn publish_end(
         &mut self,
         offsets: &PublishedOffsets,
         frames: &[Outgoing],
         completed: &[Completed],
         may_journal: bool,
+        appended_ms: Option<i64>,
     ) {
         let first_open = self.producers.first_open().map(position_of);
         let end = LogPosition {
@@ -133,10 +135,11 @@ impl WriterState {
             segment: self.active.base_offset(),
             position: self.active.size(),
         };
-        self.is_journaled =
-            offsets
-                .lock()
-                .advance_end(end, frames, completed, first_open, may_journal);
+        let mut ends = offsets.lock();
+        if let Some(now_ms) = appended_ms {
+            ends.note_append_time(now_ms);
+        }
+        self.is_journaled = ends.advance_end(end, frames, completed, first_open, may_journal);
     }
 }
 

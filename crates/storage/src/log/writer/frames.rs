@@ -127,7 +127,7 @@ impl WriterState {
         format: Format,
     ) -> Result<()> {
         self.roll(parts, config, format, self.next_offset)?;
-        self.publish_end(parts.offsets, &[], &[], false);
+        self.publish_end(parts.offsets, &[], &[], false, None);
         Ok(())
     }
 
