@@ -182,6 +182,7 @@ mod tests {
     fn tails_continue_only_if_the_log_has_all_that_the_store_has() {
         let marks = |lineage| {
             Some(Marks {
+                reported_ms: None,
                 manifest_epoch: 0,
                 lineage,
                 remote_end: 20,

@@ -31,6 +31,9 @@ pub struct Marks {
     pub remote_end: i64,
     /// The tail end.
     pub tail_end: i64,
+    /// In a report to a follower: the leader's monotonic time, in ms. Releases before 0.5.0 do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reported_ms: Option<i64>,
 }
 
 /// The settings of copying.
@@ -146,6 +149,7 @@ impl Progress {
             lineage: tail_end.map_or(0, |_| lineage),
             remote_end,
             tail_end: tail_end.map_or(remote_end, |end| end.max(own.unwrap_or(0)).max(remote_end)),
+            reported_ms: None,
         };
         self.stored = Some(Stored {
             marks,

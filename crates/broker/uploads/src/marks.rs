@@ -33,6 +33,8 @@ pub(super) struct KnownMarks(Mutex<BTreeMap<PartitionKey, Known>>);
 #[derive(Default)]
 struct Known {
     marks: Option<Marks>,
+    /// The leader epoch and the time of the newest report.
+    reported: Option<(i32, i64)>,
     /// Since when compaction has waited for this remote end, by the monotonic clock.
     waits_since_ms: Option<i64>,
     /// Number of copies of the whole log that are under way.
@@ -54,20 +56,34 @@ impl Drop for Paused<'_> {
     }
 }
 
-pub(super) fn is_copied(remote: &Remote, partition: &Partition) -> bool {
+/// Whether the settings ask for uploads. The session may not have begun yet.
+pub(super) fn has_store(remote: &Remote) -> bool {
     let settings = &remote.node.settings().remote;
-    let has_store = settings
-        .dlog_remote_url
-        .as_ref()
-        .is_some_and(|url| !url.is_empty())
-        && !settings.dlog_read_only;
+    let url = settings.dlog_remote_url.as_ref();
+    url.is_some_and(|url| !url.is_empty()) && !settings.dlog_read_only
+}
+
+pub(super) fn is_copied(remote: &Remote, partition: &Partition) -> bool {
     let topic = || remote.partitions.topic_by_id(partition.topic_id);
-    has_store
+    has_store(remote)
         && *partition.topic != *PROBE_TOPIC
         && topic().is_none_or(|topic| topic.settings.load().is_copied)
 }
 
 impl Known {
+    /// Takes the marks of the leader of an epoch, unless a newer report came first. A report that timed out can still arrive, and
+    /// marks can decrease, so only their times order them.
+    fn accept(&mut self, leader_epoch: i32, marks: Marks) -> bool {
+        if let Some(ms) = marks.reported_ms {
+            if Some((leader_epoch, ms)) < self.reported {
+                return false;
+            }
+            self.reported = Some((leader_epoch, ms));
+        }
+        self.marks = Some(marks);
+        true
+    }
+
     /// The offset up to which the log may be compacted. A store that is gone must not fill the disk.
     fn compaction_limit(&mut self, remote: &Remote, committed: i64) -> i64 {
         let (remote_end, now_ms) = (
@@ -122,13 +138,13 @@ impl Remote {
         }
     }
 
-    fn set_marks(&self, partition: &Partition, marks: Marks) {
-        let mut has_moved = false;
+    /// Returns `false` for an outdated report.
+    fn set_marks(&self, partition: &Partition, leader_epoch: i32, marks: Marks) -> bool {
+        let (mut is_accepted, mut has_moved) = (false, false);
         self.change(partition, |known| {
-            has_moved = known
-                .marks
-                .replace(marks)
-                .is_none_or(|before| before.remote_end != marks.remote_end);
+            let remote_end = known.marks.map(|before| before.remote_end);
+            is_accepted = known.accept(leader_epoch, marks);
+            has_moved = is_accepted && remote_end != Some(marks.remote_end);
             known.waits_since_ms = known.waits_since_ms.filter(|_| !has_moved);
         });
         if has_moved
@@ -138,16 +154,17 @@ impl Remote {
         {
             partition.changed();
         }
+        is_accepted
     }
 
     pub(super) fn note_own_marks(&self, led: &Led) {
         let marks = led.state.lock().progress.marks();
         if let Some(marks) = marks.filter(|_| led.check_leads().is_ok()) {
-            self.set_marks(&led.partition, marks);
+            self.set_marks(&led.partition, led.epoch, marks);
         }
     }
 
-    /// Takes the marks of a leader. Returns whether this node follows it in all these partitions.
+    /// Takes the marks of a leader. Returns whether this node follows it in all these partitions, and has no newer report.
     pub fn note_marks(&self, all: &[(PartitionId, i32, Marks)]) -> bool {
         let noted = all.iter().filter_map(|(id, leader_epoch, marks)| {
             let partition = self
@@ -156,7 +173,7 @@ impl Remote {
                 .partition(id.partition)?
                 .clone();
             let is_current = !partition.leads() && *leader_epoch >= partition.leader_epoch();
-            is_current.then(|| self.set_marks(&partition, *marks))
+            (is_current && self.set_marks(&partition, *leader_epoch, *marks)).then_some(())
         });
         noted.count() == all.len()
     }
@@ -234,17 +251,31 @@ fn current_marks(
     by_node
 }
 
-/// Returns what the follower has afterwards.
-async fn report(remote: &Remote, node: i32, before: Sent, now: Sent) -> (i32, Sent) {
+/// Returns what the follower is known to have afterwards.
+async fn report(remote: &Remote, node: i32, mut before: Sent, now: Sent) -> (i32, Sent) {
+    let reported_ms = Some(remote.node.monotonic_ms());
     let changed = now
         .marks
         .iter()
         .filter(|(id, marks)| before.marks.get(id) != Some(marks));
     let changed: Vec<_> = changed
-        .map(|(id, (epoch, marks))| (*id, *epoch, *marks))
+        .map(|(id, (epoch, marks))| {
+            (
+                *id,
+                *epoch,
+                Marks {
+                    reported_ms,
+                    ..*marks
+                },
+            )
+        })
         .collect();
     if changed.is_empty() {
         return (node, now);
+    }
+    // A request that fails may still have been applied.
+    for (id, ..) in &changed {
+        before.marks.remove(id);
     }
     let request = PeerRequest::Remote(RemoteRequest::Marks(changed));
     match remote
@@ -256,5 +287,35 @@ async fn report(remote: &Remote, node: i32, before: Sent, now: Sent) -> (i32, Se
             true,
         ))) => (node, now),
         _ => (node, before),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delayed_report_does_not_replace_a_newer_one() {
+        let mut known = Known::default();
+        for (leader_epoch, reported_ms, tail_end, expected) in [
+            (1, Some(20), 157, 157),
+            (1, Some(10), 156, 157),
+            (1, Some(30), 100, 100),
+            // Another leader has another clock.
+            (2, Some(5), 160, 160),
+            (1, Some(40), 101, 160),
+            // An earlier release sends no time.
+            (3, None, 170, 170),
+        ] {
+            let marks = Marks {
+                manifest_epoch: 1,
+                lineage: 7,
+                remote_end: 0,
+                tail_end,
+                reported_ms,
+            };
+            assert_eq!(known.accept(leader_epoch, marks), tail_end == expected);
+            assert_eq!(known.marks.map(|it| it.tail_end), Some(expected));
+        }
     }
 }
