@@ -13,6 +13,7 @@ mod cluster;
 mod command_hints;
 mod committed;
 mod compaction;
+mod complete_restores;
 mod crash;
 mod degraded;
 mod deleted_keys;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -49,9 +50,10 @@ impl Site {
             .to_string();
         let options = ServerOptions::new(dir.path().join("old"))
             .set("dlog.remote.url", &store)
-            .set("dlog.remote.tail.ms", 100)
             .set("dlog.backup.interval.ms", 0);
-        let options = settings
+        let mut values = BTreeMap::from([("dlog.remote.tail.ms", "100")]);
+        values.extend(settings.iter().copied());
+        let options = values
             .iter()
             .fold(options, |options, (name, value)| options.set(name, value));
         let server = options.start().unwrap();
@@ -356,6 +358,8 @@ fn the_loss_of_a_deleted_topic_is_named_and_its_restore_ends_with_1() {
     site.write("t", 0..50);
     let later = site.write_second_half();
     site.until_tails(1);
+    // Otherwise the last upload of the topic would repair the loss.
+    fs::remove_dir_all(site.dir.path().join("old/t-0")).unwrap();
     site.cli.run(&["topic", "delete", "t"]).unwrap();
     later.iter().for_each(|tail| fs::remove_file(tail).unwrap());
     let loss = "a restore of a deleted topic would end t-0 at offset 50 of at least 100";

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::archive::{Archive, all, decode_image, encode_image};
 use crate::error::{Error, Result};
-use crate::verify;
+use crate::{clusters, verify};
 
 /// Number of partitions and pieces from which a part is full.
 const PART_ITEMS: usize = 20_000;
@@ -64,6 +64,22 @@ pub struct BackupList {
     pub unusable: Vec<(String, String)>,
 }
 
+impl BackupList {
+    /// Applies [`Backup::limit_life`] to all backups.
+    pub fn limit_life(&mut self, life_ms: i64) {
+        for backup in &mut self.backups {
+            backup.limit_life(life_ms);
+        }
+    }
+
+    /// Lists the backups that have expired as unusable. A running cluster may be deleting their segments.
+    pub fn withdraw_expired(&mut self, now_ms: i64) {
+        let has_expired = |it: &mut Backup| it.expires_ms.is_some_and(|ms| ms <= now_ms);
+        let expired = self.backups.extract_if(.., has_expired);
+        (self.unusable).extend(expired.map(|it| (it.name, EXPIRED.to_owned())));
+    }
+}
+
 /// The objects in the folder of a backup.
 #[derive(Debug)]
 pub(crate) struct BackupFolder {
@@ -74,6 +90,8 @@ pub(crate) struct BackupFolder {
 }
 
 const INCOMPLETE: &str = "it is incomplete: it is still being created, or was interrupted";
+
+const EXPIRED: &str = "it has expired under dlog.remote.delete.delay.ms, and is being deleted";
 
 impl Archive {
     /// Writes a backup of these metadata and partitions.
@@ -300,6 +318,18 @@ impl Archive {
             }
         }
         list.backups.sort_by_key(|backup| backup.created_ms);
+        Ok(list)
+    }
+
+    /// As [`Archive::list_backups`], with the expiry times under the shortest deletion delay that any node reports.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn list_backups_as_kept(&self) -> Result<BackupList> {
+        let mut list = self.list_backups().await?;
+        if let Some(life_ms) = clusters::activity(self).await?.backup_life_ms {
+            list.limit_life(life_ms);
+        }
         Ok(list)
     }
 

@@ -71,7 +71,10 @@ pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
     let folders = archive.backup_folders().await?;
     let (image, _) = owner.newest_metadata().await?;
     let (periods, now_ms) = (owner.periods(), owner.now_ms());
-    for folder in folders {
+    for mut folder in folders {
+        if let Ok(Some(backup)) = &mut folder.backup {
+            backup.limit_life(periods.backup_life_ms());
+        }
         let age_ms = now_ms
             - folder
                 .objects
@@ -92,10 +95,7 @@ pub async fn backups(archive: &Archive, owner: &impl Owner) -> Result<()> {
                     && image.topic_by_id(backup.id).is_none();
                 age_ms >= periods.day_ms() && !may_start
             }
-            // A shorter delay than at the time of the backup deletes its segments earlier.
-            Ok(Some(backup)) => backup
-                .expires_ms
-                .is_some_and(|ms| now_ms >= ms.min(backup.created_ms + periods.backup_life_ms())),
+            Ok(Some(backup)) => backup.expires_ms.is_some_and(|ms| now_ms >= ms),
             Ok(None) => age_ms >= periods.day_ms(),
             Err(error) => error.is_damage() && age_ms >= periods.delete_delay_ms,
         };
@@ -222,8 +222,8 @@ async fn retain_unused(
     Ok(())
 }
 
-/// Deletes old tails that add nothing to any manifest. A deleted topic has no leader that copies its last records into segments,
-/// so that is done here. Nothing is deleted while a restore may need it.
+/// Deletes old tails that add nothing to any manifest. If the last upload of a deleted topic has not copied its tails into segments,
+/// that is done here. Nothing is deleted while a restore may need it.
 ///
 /// # Errors
 /// When the store fails.

@@ -30,6 +30,8 @@ pub struct Activity {
     pub alive_until_ms: i64,
     /// The last write of the metadata.
     pub(crate) metadata_ms: Option<i64>,
+    /// The shortest life of backups that the last tail of a node reports, in ms.
+    pub backup_life_ms: Option<i64>,
     /// By the id of the node.
     last_tails: BTreeMap<i32, LastTail>,
 }
@@ -195,6 +197,8 @@ pub async fn activity(archive: &Archive) -> Result<Activity> {
         };
         if let Some(tail) = tail {
             silence_ms = silence_ms.max(Some(tail.next_within_ms.saturating_mul(2)));
+            let lives = [activity.backup_life_ms, tail.backup_life_ms];
+            activity.backup_life_ms = lives.into_iter().flatten().min();
             let last = LastTail {
                 written_ms: last.written_ms,
                 next_ms: last.written_ms.saturating_add(tail.next_within_ms),
@@ -259,7 +263,7 @@ async fn successors(archive: &Archive) -> Result<(Vec<Archive>, usize)> {
 /// The objects of a cluster that [`delete`] removes. The mark of a recovery stays, so that old nodes never serve again.
 ///
 /// # Errors
-/// When the cluster is alive, another one borrows its segments, or the store fails. With `needs_successor`, also when the cluster that was recovered from it has no
+/// When the cluster is alive, another one borrows its segments, or the store fails. With `needs_successor`, also when no cluster was recovered from it, or that one has no
 /// backup here: it may still be restoring. The same holds if it was recovered with a loss, whose records may be here.
 pub async fn deletable(
     archive: &Archive,
@@ -313,6 +317,11 @@ pub async fn deletable(
         return Err(Error::NotFound(format!(
             "{} has no cluster {id}",
             archive.store.url()
+        )));
+    }
+    if needs_successor && successors.is_empty() {
+        return Err(Error::Refused(format!(
+            "no recovery of {id} is recorded here, so this may be the only copy of its records. If it was recovered from a copied backup or a read-only bucket, or is not needed, add --without-successor"
         )));
     }
     Ok(objects)

@@ -85,7 +85,7 @@ pub async fn list(
     Ok(described)
 }
 
-/// The objects of the deleted topics with this name, or of all. The first manifest that can be read has the name.
+/// The objects of the deleted topics with this name, or of all. Topics that were always empty are left out.
 pub(crate) async fn stored(
     archive: &Archive,
     image: &MetadataImage,
@@ -98,12 +98,19 @@ pub(crate) async fn stored(
         .map(async |id| {
             let objects = archive.store.list(&archive.names.topic(id)).await?;
             for partition in Archive::with_manifests(&objects) {
-                let facts = match archive.read_manifest(partition).await {
+                let origin = match archive.read_manifest(partition).await {
                     Err(error) if error.is_damage() => continue,
-                    manifest => TopicFacts::clone(&manifest?.origin.topic),
+                    manifest => manifest?.origin,
                 };
-                let is_wanted = name.is_none_or(|name| name == facts.name);
-                return Ok(is_wanted.then_some(StoredTopic { id, facts, objects }));
+                if name.is_some_and(|name| name != origin.topic.name) {
+                    break;
+                }
+                // A topic that never contained a record must not hide an earlier one of its name.
+                if origin.is_final && origin.log_end == 0 {
+                    continue;
+                }
+                let facts = TopicFacts::clone(&origin.topic);
+                return Ok(Some(StoredTopic { id, facts, objects }));
             }
             Ok(None)
         });

@@ -304,7 +304,7 @@ impl Evidence {
         if manifest.origin.lineage == 0 && log_end > end {
             return Some((Cause::FirstCopy, log_end));
         }
-        // The last records of a deleted topic are never copied.
+        // The last upload of a deleted topic may have been abandoned.
         let is_old = exists && folder.manifest_ms.is_some_and(|ms| self.is_long_ago(ms));
         let required_end = stated.end.max(if is_old { log_end } else { 0 });
         (required_end > end).then_some((Cause::NoTail, required_end))

@@ -1,5 +1,7 @@
 //! The plan for the restore of one topic into a running cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dlog_metadata::MetadataImage;
 use dlog_objects::Listed;
 use dlog_remote::{BackupKind, PartitionCopy, SegmentName, TopicFacts, names};
@@ -49,6 +51,31 @@ pub struct Found {
     pub without_manifests: Vec<i32>,
     /// The other partitions that lack records.
     pub with_gaps: Vec<i32>,
+    /// The other partitions that are not proven complete. They may lack their last records, or contain deleted ones.
+    pub unproven: Vec<i32>,
+}
+
+impl Found {
+    /// Applies the offsets that the leaders of an existing topic have confirmed before the records were found.
+    pub fn confirm(&mut self, confirmed: &[PartitionCopy]) {
+        let mut offsets = BTreeMap::new();
+        offsets.extend(confirmed.iter().map(|it| (it.id, &it.offsets)));
+        for copy in &mut self.partitions {
+            let Some(offsets) = offsets.remove(&copy.id) else {
+                continue;
+            };
+            // The manifest follows a deletion of records with a delay.
+            copy.skip_before(offsets.start);
+            if copy.offsets.end >= offsets.end {
+                self.unproven.retain(|it| *it != copy.id.partition);
+            }
+        }
+        // These partitions were added after the manifests were written, and are empty.
+        let added = offsets.keys().filter(|id| id.topic == self.id);
+        self.facts.partitions = added.fold(self.facts.partitions, |count, id| {
+            count.max(id.partition + 1)
+        });
+    }
 }
 
 /// Finds the records of a topic. `image` has the current metadata.
@@ -61,18 +88,21 @@ pub async fn find(
     name: &str,
     source: &Source,
 ) -> Result<Found> {
-    let mut losses = Vec::new();
+    let (mut losses, mut unproven) = (Vec::new(), BTreeSet::new());
     let (id, facts, partitions) = match source {
         Source::Backup(backup) => in_backup(archive, name, backup).await?,
-        _ => in_copies(archive, image, name, source, &mut losses).await?,
+        _ => in_copies(archive, image, name, source, (&mut losses, &mut unproven)).await?,
     };
-    if is_left_out(&facts.configs) {
+    if is_left_out(&facts.configs) || partitions.iter().any(|copy| copy.is_left_out) {
         return Err(Error::NotFound(format!(
             "the store has no records of {name}, because the topic had dlog.remote.copy=false: choose a backup from before that setting"
         )));
     }
     if let Some((_, error)) = verify::incomplete(archive, &partitions).await?.pop() {
         return Err(error.or_else("choose another backup"));
+    }
+    for loss in &losses {
+        unproven.remove(&loss.id.partition);
     }
     let (without_manifests, with_gaps): (Vec<_>, Vec<_>) = losses
         .iter()
@@ -88,6 +118,7 @@ pub async fn find(
             .map(|loss| loss.id.partition)
             .collect(),
         with_gaps: with_gaps.map(|id| id.partition).collect(),
+        unproven: unproven.into_iter().collect(),
         id,
         facts,
         is_deleted: image.topic_by_id(id).is_none(),
@@ -119,6 +150,15 @@ pub async fn write_plan(
         )));
     }
     Ok(plan.name)
+}
+
+/// The partitions in the plan for the new topic with this id.
+///
+/// # Errors
+/// When the plan is missing or damaged, or the store fails.
+pub async fn read_plan(archive: &Archive, new_id: Uuid) -> Result<Vec<PartitionCopy>> {
+    let (plan, _) = archive.read_backup(&plan_name(new_id)).await?;
+    archive.read_partitions(&plan).await
 }
 
 /// Whether a topic still has a manifest or a backup. The controller deletes these first, and then checks for plans.
@@ -186,13 +226,13 @@ async fn in_backup(
     Ok((topic.id, facts_in(&image, topic), partitions))
 }
 
-/// The records in manifests and tails. `losses` gets the partitions that lack some.
+/// The records in manifests and tails. `losses` gets the partitions that lack some, and `unproven` those without a final manifest.
 async fn in_copies(
     archive: &Archive,
     image: &MetadataImage,
     name: &str,
     source: &Source,
-    losses: &mut Vec<Loss>,
+    (losses, unproven): (&mut Vec<Loss>, &mut BTreeSet<i32>),
 ) -> Result<(Uuid, TopicFacts, Vec<PartitionCopy>)> {
     let (backup, activity) = (
         archive.backup_ends().await?,
@@ -214,7 +254,10 @@ async fn in_copies(
         return Ok((id, facts, newest.partitions));
     }
     for partition in 0..facts.partitions {
-        manifests.entry((id, partition).into()).or_default();
+        let manifest = manifests.entry((id, partition).into()).or_default();
+        if !manifest.origin.is_final || image.topic_by_id(id).is_some() {
+            unproven.insert(partition);
+        }
     }
     let newest = archive.with_tails(&manifests, &tails).await?;
     let objects = archive.store.list(&archive.names.topic(id)).await?;

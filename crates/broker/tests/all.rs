@@ -17,6 +17,7 @@ mod coordinators;
 mod copies;
 mod corrupt_batches;
 mod data_folder;
+mod deleted_uploads;
 mod dev;
 mod empty_batches;
 mod follower_reads;

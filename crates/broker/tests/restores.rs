@@ -56,6 +56,12 @@ pub async fn delete_topic(server: &Server, name: &str) {
         .unwrap();
 }
 
+/// Deletes the topic `t` without its last upload, as if its leader had lost the disk.
+async fn delete_without_upload(server: &Server) {
+    std::fs::remove_file(server.dir.path().join("data/t-0/partition.metadata")).unwrap();
+    delete_topic(server, "t").await;
+}
+
 /// Loses the node, and asserts that the recovered one has the same records in the topic `t`.
 async fn assert_recovery_keeps_records(bucket: &Bucket, server: Server) {
     let before = records_of(&server, "t");
@@ -284,7 +290,7 @@ async fn the_segments_have_the_tails_that_were_deleted_after_the_plan_of_a_resto
     backup(&server, "flushed").await;
     write(&mut client, "t", 30..31).await;
     bucket.until_copied(&server).await;
-    delete_topic(&server, "t").await;
+    delete_without_upload(&server).await;
     let (archive, image) = (bucket.archive(&server), server.broker.state().image());
     let found = topic::find(&archive, &image, "t", &Source::Newest).await;
     let mut copy = found.unwrap().partitions.remove(0);
@@ -320,7 +326,7 @@ async fn a_recovery_takes_over_a_restore_whose_tail_was_deleted_before_it_began(
         bucket.until_copied(&server).await;
     }
     let before = records_of(&server, "t");
-    delete_topic(&server, "t").await;
+    delete_without_upload(&server).await;
     let (archive, state, id) = (
         bucket.archive(&server),
         server.broker.state(),
@@ -793,9 +799,16 @@ async fn backups_are_automatic_and_clusters_share_a_store() {
             .contains("has just written")
     );
     one.broker.shutdown().await.unwrap();
+    let only_copy = clusters::deletable(&archive, now_ms() + 120_000, true).await;
+    assert!(
+        only_copy
+            .unwrap_err()
+            .to_string()
+            .contains("--without-successor")
+    );
     clusters::delete(
         &archive,
-        clusters::deletable(&archive, now_ms() + 120_000, true)
+        clusters::deletable(&archive, now_ms() + 120_000, false)
             .await
             .unwrap(),
     )
@@ -860,10 +873,19 @@ async fn a_missing_tail_is_named_by_a_verification_and_by_the_plans() {
     let archive = bucket.archive(&server);
     let verified = verify::cluster(&archive, Depth::Quick, |_, _| ()).await;
     assert!(verified.unwrap().problems[0].contains("would end t-0 at offset 30"));
-    assert_eq!(prepare(archive, None).await.unwrap().losses[0].end, 30);
-    let restore = StoreTask::RestoreTopic(request(Source::Existing, "again"));
-    let begun = task(&server, restore).await.unwrap();
-    assert!(matches!(begun, StoreResult::Restoring(begun) if begun.with_gaps == [0]));
+    assert_eq!(
+        prepare(archive.clone(), None).await.unwrap().losses[0].end,
+        30
+    );
+    let image = server.broker.state().image();
+    let found = topic::find(&archive, &image, "t", &Source::Existing).await;
+    assert_eq!(found.unwrap().with_gaps, [0]);
+
+    // The leader still has the records, and uploads them for the restore.
+    restore(&server, request(Source::Existing, "again"))
+        .await
+        .unwrap();
+    assert_eq!(records_of(&server, "again").len(), 32);
 }
 
 #[tokio::test(flavor = "multi_thread")]

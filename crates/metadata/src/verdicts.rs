@@ -15,7 +15,7 @@ use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord, VERDICT_VERSION};
 
 /// The owner of the settings.
-const OWNER: Option<i32> = Some(-3);
+pub(crate) const OWNER: Option<i32> = Some(-3);
 
 /// The name of a verdict's setting is this text and the node's id. Its value is JSON.
 const VERDICT_PREFIX: &str = "verdict.";

@@ -131,9 +131,12 @@ pub struct PartitionCopy {
     pub deleted_before: i64,
     /// The batches, by offset.
     pub pieces: Vec<Piece>,
-    /// Whether the backup knows that this copy lacks records.
+    /// Whether the backup knows that this copy lacks records. In the plan of a restore: whether it may lack any.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_records: bool,
+    /// Whether the copy is empty because its topic was not uploaded. Releases before 0.5.0 do not write it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_left_out: bool,
     /// The leader epochs, if pieces are released.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub epochs: Vec<EpochStart>,
@@ -156,6 +159,7 @@ impl PartitionCopy {
             deleted_before: origin.deleted_before,
             pieces: released.chain(later).collect(),
             lacks_records: false,
+            is_left_out: false,
             epochs: match manifest.has_released() {
                 true => origin.epochs.clone(),
                 false => Vec::new(),
@@ -196,6 +200,13 @@ impl PartitionCopy {
         if let Some(last) = self.pieces.last_mut() {
             last.offsets.end = last.offsets.end.min(end);
         }
+    }
+
+    /// Leaves out the records before an offset.
+    pub fn skip_before(&mut self, start: i64) {
+        let start = start.max(self.offsets.start);
+        self.offsets = start..self.offsets.end.max(start);
+        self.pieces.retain(|piece| piece.offsets.end > start);
     }
 
     /// The size of the batches.
@@ -270,6 +281,12 @@ impl Backup {
     /// Whether it has all records, and needs no other cluster's objects.
     pub fn is_whole(&self) -> bool {
         self.lacking_partitions == 0 && !self.borrows
+    }
+
+    /// Shortens the expiry to the current life of backups. A shorter deletion delay also applies to existing segments.
+    pub fn limit_life(&mut self, life_ms: i64) {
+        let limit_ms = self.created_ms.saturating_add(life_ms);
+        self.expires_ms = self.expires_ms.map(|ms| ms.min(limit_ms));
     }
 
     /// The part that has a partition, if any part has it.

@@ -141,6 +141,9 @@ pub struct Origin {
     pub deleted_before: i64,
     /// The time at which the whole log was last copied, in Unix ms.
     pub copied_whole_ms: i64,
+    /// Whether the topic was deleted, and the segments contain the whole log as of the deletion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
 }
 
 /// A segment that waits for its deletion.

@@ -43,6 +43,11 @@ impl Periods {
         self.tail_ms.saturating_mul(3).clamp(5_000, 30_000)
     }
 
+    /// Longest time for which the directories of a deleted topic wait for its upload: a day.
+    pub fn final_upload_ms(&self) -> i64 {
+        self.day_ms().max(self.backup_patience_ms())
+    }
+
     /// Longest pause after a failure: 5 minutes.
     pub fn max_retry_ms(&self) -> i64 {
         self.tail_ms * 30

@@ -22,6 +22,9 @@ pub struct Tail {
     pub complete_until_ms: i64,
     /// Longest time until the next tail of the node, in ms.
     pub next_within_ms: i64,
+    /// The life of backups under the node's deletion delay, in ms. Releases before 0.5.0 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_life_ms: Option<i64>,
     /// The batches in the body.
     pub entries: Vec<TailEntry>,
     /// The tail ends that lie beyond the segments, and now and then all. They show the loss of earlier tails and of manifests.

@@ -199,6 +199,7 @@ impl Duties<'_> {
         self.pause(self.periods().max_retry_ms().min(self.periods().max_age_ms))
             .await;
         loop {
+            let delete_delay_ms = self.periods().delete_delay_ms;
             if self.session.may_delete(&self.state.remote) {
                 let results = [
                     clean::backups(archive, self).await,
@@ -210,18 +211,20 @@ impl Duties<'_> {
                     .remote
                     .note("cleaning", results.into_iter().collect::<Result<(), _>>());
             }
-            self.pause_after_cleaning().await;
+            self.pause_after_cleaning(delete_delay_ms).await;
         }
     }
 
-    /// Waits in steps, so that a lowered interval also shortens the current pause.
-    async fn pause_after_cleaning(&self) {
+    /// Waits in steps, so that a lowered interval also shortens the current pause. A lowered deletion delay ends it: leaders then
+    /// delete the segments of older backups, which must not become valid again when the delay is raised.
+    async fn pause_after_cleaning(&self, delete_delay_ms: i64) {
         let began_ms = self.state.monotonic_ms();
-        let mut left_ms = self.periods().max_age_ms;
         loop {
-            self.pause(left_ms.min(self.periods().max_retry_ms())).await;
-            left_ms = self.periods().max_age_ms - (self.state.monotonic_ms() - began_ms);
-            if left_ms <= 0 {
+            self.pause(0).await;
+            let periods = self.periods();
+            if self.state.monotonic_ms() - began_ms >= periods.max_age_ms
+                || periods.delete_delay_ms < delete_delay_ms
+            {
                 return;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! * `make` runs the steps of a backup on the node that received the request, and `steps` is each node's part in them.
 //! * `duties` runs on the controller: it uploads the metadata, makes automatic backups, and deletes unused objects.
-//! * `tasks` handles `dlog remote`, `dlog backup` and `dlog topic restore`, with `status`, `tiered` and `audit`.
+//! * `tasks` handles `dlog remote`, `dlog backup` and `dlog topic restore`, with `restore`, `status`, `tiered` and `audit`.
 //!
 //! A backup only refers to objects that [`dlog_broker_uploads`] has uploaded. [`dlog_backup`] defines its format.
 //!
@@ -14,6 +14,7 @@ mod audit;
 pub mod compat;
 mod duties;
 mod make;
+mod restore;
 mod status;
 mod steps;
 mod tasks;
@@ -27,16 +28,17 @@ use dlog_broker_cluster::message::uploads::{RemoteAnswer, RemoteRequest};
 use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose};
 use dlog_broker_coordinators::CoordinatorState;
 use dlog_broker_uploads::Session;
-use dlog_metadata::MetadataImage;
+use dlog_metadata::{MetadataImage, TopicImage};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 pub use self::duties::run;
-pub use self::status::{CopiesStatus, RestoringTopic};
+pub use self::restore::{RestoreRequest, Restoring};
+pub use self::status::{CopiesStatus, PausedRetention, RestoringTopic};
 pub use self::steps::answer_node;
 pub use self::tasks::work_on;
 pub use self::tasks::work_on_further;
-pub use self::tasks::{RestoreRequest, Restoring, StoreResult, StoreTask};
+pub use self::tasks::{StoreResult, StoreTask};
 pub use self::tiered::MendRequest;
 
 /// The backups of the cluster, as far as this node takes part.
@@ -67,6 +69,11 @@ fn session(state: &CoordinatorState) -> Result<Arc<Session>, Error> {
             ),
         })
     })
+}
+
+/// Whether a topic is uploaded, according to this metadata.
+fn is_uploaded(state: &CoordinatorState, image: &MetadataImage, topic: &TopicImage) -> bool {
+    state.remote.topic_settings(image, &topic.configs).is_copied
 }
 
 /// The metadata of this node, and the index of their last entry.

@@ -19,13 +19,13 @@ use dlog_broker_cluster::message::uploads::{CopyState, NotedEnd, RemoteAnswer, R
 use dlog_broker_coordinators::CoordinatorState;
 use dlog_broker_coordinators::transactions::STATE_TOPIC;
 use dlog_broker_uploads::{Session, periods, sleep_ms};
-use dlog_metadata::MetadataImage;
+use dlog_metadata::{MetadataImage, TopicImage};
 use dlog_remote::{Backup, BackupKind, PartitionCopy, PartitionId};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::steps::MARKERS_TIMEOUT;
-use super::{applied_metadata, ask, ask_all, write_metadata};
+use super::{applied_metadata, ask, ask_all, is_uploaded, write_metadata};
 
 /// Number of attempts to note an atomic state, and to copy a state before compaction passes it.
 const ATTEMPTS: u32 = 3;
@@ -35,6 +35,9 @@ const ATTEMPT_PAUSE_MS: i64 = 1_000;
 
 /// Time limit for the answers that commits wait for.
 const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Time limit for the high watermarks, if no commit waits for them.
+const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit for an answer with lists of segments.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,6 +51,66 @@ struct Noted {
     is_atomic: bool,
     /// The partitions whose copies lack records.
     lacking: BTreeSet<PartitionId>,
+}
+
+impl Noted {
+    /// The ends of the chosen topics. `named` was requested after `before` was current, and before `image` was.
+    ///
+    /// The state is atomic only as far as the leaders are concerned.
+    fn new(
+        before: &MetadataImage,
+        image: Arc<MetadataImage>,
+        mut named: Vec<NotedEnd>,
+        is_chosen: impl Fn(&TopicImage) -> bool,
+        at_ms: i64,
+    ) -> Self {
+        named.sort_by_key(|end| end.leader_epoch);
+        let named: BTreeMap<_, _> = named.into_iter().map(|end| (end.id, end)).collect();
+        let (mut ends, mut is_atomic) = (BTreeMap::new(), true);
+        for topic in image.topics().filter(|topic| is_chosen(topic)) {
+            for (index, now) in (0..).zip(topic.partitions.iter()) {
+                let id = (topic.id, index).into();
+                let earlier = before
+                    .topic_by_id(topic.id)
+                    .and_then(|it| it.partition(index));
+                // A leader that was already deposed does not know the records that its successor has acknowledged.
+                let is_current =
+                    |end: &&NotedEnd| earlier.is_none_or(|it| end.leader_epoch >= it.leader_epoch);
+                let end = named.get(&id).filter(is_current);
+                // A leader that has its epoch in the later metadata was not deposed when it responded.
+                is_atomic &= end.is_some_and(|end| end.leader_epoch == now.leader_epoch);
+                ends.insert(id, end.copied());
+            }
+        }
+        Self {
+            image,
+            ends,
+            at_ms,
+            is_atomic,
+            lacking: BTreeSet::new(),
+        }
+    }
+}
+
+/// Has the leaders of a topic upload it up to their high watermarks. Returns the partitions for which that succeeded.
+pub(super) async fn upload_topic(
+    state: &Arc<CoordinatorState>,
+    session: &Session,
+    topic: Uuid,
+) -> Result<Vec<PartitionCopy>, Error> {
+    for attempt in 1..=ATTEMPTS {
+        let (before, at_ms) = (newest_metadata(state).await?, session.now_ms(state));
+        let named = named_ends(state, ENDS_TIMEOUT).await;
+        let image = newest_metadata(state).await?;
+        let mut noted = Noted::new(&before, image, named, |it| it.id == topic, at_ms);
+        if attempt < ATTEMPTS && noted.ends.values().any(Option::is_none) {
+            sleep_ms(ATTEMPT_PAUSE_MS).await;
+        } else if let Some(mut copies) = copy(state, session, &mut noted).await? {
+            copies.retain(|copy| !noted.lacking.contains(&copy.id));
+            return Ok(copies);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Makes a backup. A repeated call with the same id returns the first result.
@@ -103,7 +166,7 @@ pub(super) async fn make(
         );
         return Ok(backup);
     }
-    Err(Error::Refused("compaction or an unclean election has changed the records of the backup three times: try again".to_owned()))
+    Err(Error::Refused("compaction, an unclean election or dlog.remote.copy has changed the records of the backup three times: try again".to_owned()))
 }
 
 /// Returns the partitions whose segments the store has lost. Their leaders copy them again, and also those without a manifest.
@@ -173,7 +236,7 @@ async fn try_to_note_ends(
     session: &Session,
 ) -> Result<Noted, Error> {
     // Commits do not wait for an election.
-    newest_metadata(state).await?;
+    let before = newest_metadata(state).await?;
     let hold = state.random.uuid();
     tracing::debug!(step = "hold", "a backup notes its state");
     let held = holders(
@@ -183,51 +246,36 @@ async fn try_to_note_ends(
     )
     .await;
     let at_ms = session.now_ms(state);
-    let mut named = Vec::new();
     tracing::debug!(step = "ends", "a backup notes its state");
-    for of_coordinators in [true, false] {
-        for (_, answer) in ask_all(
-            state,
-            Purpose::Backups,
-            &RemoteRequest::Ends { of_coordinators },
-            QUICK_TIMEOUT,
-        )
-        .await
-        {
-            if let Some(RemoteAnswer::Ends(ends)) = answer {
-                named.extend(ends);
-            }
-        }
-    }
+    let named = named_ends(state, QUICK_TIMEOUT).await;
     tracing::debug!(step = "release", "a backup notes its state");
     let released = holders(state, RemoteRequest::Release(hold), QUICK_TIMEOUT).await;
 
-    // A leader that has its epoch in these metadata was not deposed when it answered.
     let image = newest_metadata(state).await?;
-    named.sort_by_key(|end| end.leader_epoch);
-    let named: BTreeMap<_, _> = named.into_iter().map(|end| (end.id, end)).collect();
     let coordinators = image
         .topic(STATE_TOPIC)
         .into_iter()
         .flat_map(|topic| (0..).zip(topic.partitions.iter()));
     let mut coordinators = coordinators.map(|(index, now)| (index, now.leader_epoch));
-    let mut is_atomic =
-        coordinators.all(|place| held.contains(&place) && released.contains(&place));
-    let mut ends = BTreeMap::new();
-    for topic in image.topics().filter(|topic| is_recovered(&topic.name)) {
-        for (index, now) in (0..).zip(topic.partitions.iter()) {
-            let end = named.get(&(topic.id, index).into()).copied();
-            is_atomic &= end.is_some_and(|end| end.leader_epoch == now.leader_epoch);
-            ends.insert((topic.id, index).into(), end);
+    let have_held = coordinators.all(|place| held.contains(&place) && released.contains(&place));
+    let is_chosen = |topic: &TopicImage| is_recovered(&topic.name);
+    let mut noted = Noted::new(&before, image.clone(), named, is_chosen, at_ms);
+    noted.is_atomic &= have_held;
+    Ok(noted)
+}
+
+/// The high watermarks that the nodes report for the partitions that they lead.
+async fn named_ends(state: &Arc<CoordinatorState>, time_limit: Duration) -> Vec<NotedEnd> {
+    let mut named = Vec::new();
+    for of_coordinators in [true, false] {
+        let request = RemoteRequest::Ends { of_coordinators };
+        for (_, answer) in ask_all(state, Purpose::Backups, &request, time_limit).await {
+            if let Some(RemoteAnswer::Ends(ends)) = answer {
+                named.extend(ends);
+            }
         }
     }
-    Ok(Noted {
-        image,
-        ends,
-        at_ms,
-        is_atomic,
-        lacking: BTreeSet::new(),
-    })
+    named
 }
 
 async fn holders(
@@ -252,7 +300,12 @@ async fn copy(
     let (mut copies, mut unled) = (Vec::new(), Vec::new());
     // Each end with the last time at which its leader was working on it.
     let mut waiting = BTreeMap::new();
+    let topics = noted.image.topics();
+    let uploaded = topics.filter(|topic| is_uploaded(state, &noted.image, topic));
+    let uploaded: BTreeSet<_> = uploaded.map(|topic| topic.id).collect();
     for (id, end) in &noted.ends {
+        let is_required = uploaded.contains(&id.topic);
+        let end = end.map(|end| NotedEnd { is_required, ..end });
         waiting.extend(end.map(|end| (*id, (end, state.monotonic_ms()))));
         unled.extend(end.is_none().then_some(*id));
     }
@@ -263,11 +316,16 @@ async fn copy(
             state.monotonic_ms(),
         );
         for (id, answer) in answers {
-            let Some((_, worked_ms)) = waiting.get_mut(&id) else {
+            let Some((end, worked_ms)) = waiting.get_mut(&id) else {
                 continue;
             };
             let is_late = now_ms - *worked_ms >= periods.backup_patience_ms();
+            let is_left_out_now = || {
+                let image = state.image();
+                (image.topic_by_id(id.topic)).is_some_and(|it| !is_uploaded(state, &image, it))
+            };
             match answer {
+                CopyState::NotLed if end.is_required && is_left_out_now() => return Ok(None),
                 CopyState::Done(copy) => copies.extend(waiting.remove(&id).map(|_| copy)),
                 CopyState::Gone => return Ok(None),
                 CopyState::Waits => *worked_ms = now_ms,
@@ -304,6 +362,9 @@ async fn copy(
         });
         copy.cut(end.map_or(i64::MAX, |it| it.end.max(manifest.origin.compacted_before)));
         copies.push(copy);
+    }
+    for copy in &mut copies {
+        copy.is_left_out = !uploaded.contains(&copy.id.topic) && copy.pieces.is_empty();
     }
     Ok(Some(copies))
 }
@@ -347,4 +408,44 @@ async fn ask_leaders(
         .into_iter()
         .flatten()
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dlog_metadata::{MetadataRecord, PartitionImage};
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_leader_that_was_deposed_before_the_backup_does_not_count() {
+        let (mut image, topic_id) = (MetadataImage::default(), Uuid::max());
+        let mut partition = PartitionImage::new(vec![1, 2]);
+        partition.leader_epoch = 5;
+        for record in [
+            MetadataRecord::TopicCreated {
+                topic_id,
+                name: "t".to_owned(),
+                has_given_replicas: false,
+            },
+            MetadataRecord::PartitionsAdded {
+                topic_id,
+                first: 0,
+                partitions: vec![partition],
+            },
+        ] {
+            image.apply(&record).unwrap();
+        }
+        let (image, id) = (Arc::new(image), (topic_id, 0).into());
+        for (leader_epoch, counts) in [(4, false), (5, true)] {
+            let end = NotedEnd {
+                id,
+                end: 10,
+                leader_epoch,
+                last_epoch: Some(4),
+                is_required: false,
+            };
+            let noted = Noted::new(&image, image.clone(), vec![end], |_| true, 0);
+            assert_eq!(noted.ends[&id].is_some(), counts);
+        }
+    }
 }

@@ -25,6 +25,21 @@ pub struct CopiesStatus {
     pub nodes: Vec<(i32, Option<NodeCopies>)>,
     /// The topics that are being restored.
     pub restoring: Vec<RestoringTopic>,
+    /// Whether restores continue without the records of damaged objects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_damage: bool,
+    /// The restored topics whose retention by age is suspended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused_retention: Vec<PausedRetention>,
+}
+
+/// A restored topic whose retention by age is suspended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PausedRetention {
+    /// The name of the topic.
+    pub name: String,
+    /// The time at which retention resumes, in Unix ms.
+    pub resumes_ms: i64,
 }
 
 /// A topic that is being restored.
@@ -70,7 +85,14 @@ pub(super) async fn status(state: &Arc<CoordinatorState>) -> CopiesStatus {
             .any(|one| one.replicas.is_empty())
             .then_some(restore.nodes),
     });
+    let paused_retention = image.topics().filter_map(|topic| {
+        let resumes_ms = state.remote.retention_resumes_ms(&image, topic)?;
+        let name = topic.name.to_string();
+        Some(PausedRetention { name, resumes_ms })
+    });
     CopiesStatus {
+        skips_damage: state.settings().remote.dlog_remote_restore_skip_damaged,
+        paused_retention: paused_retention.collect(),
         cluster_id: state.identity.cluster_id.clone(),
         is_read_only: state.settings().remote.dlog_read_only,
         nodes: nodes.collect(),

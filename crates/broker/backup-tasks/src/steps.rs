@@ -114,6 +114,7 @@ fn noted_end(partition: &Partition) -> Option<NotedEnd> {
         end,
         leader_epoch: epoch,
         last_epoch: log.epoch_at(end - 1),
+        is_required: false,
     })
 }
 

@@ -10,18 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_backup::deleted;
-use dlog_backup::recovered_metadata::LEADER_EPOCH_GAP;
-use dlog_backup::topic::{self, Source};
 use dlog_backup::{BackupList, Error};
+use dlog_broker_cluster::Purpose;
 use dlog_broker_cluster::message::uploads::{Mended, RemoteAnswer, RemoteRequest, TieredPartition};
 use dlog_broker_cluster::plan::TopicError;
-use dlog_broker_cluster::restore::{RestoreStep, check_new_topic};
-use dlog_broker_cluster::{Command, Purpose};
-use dlog_broker_coordinators::{CoordinatorState, internal_topics};
+use dlog_broker_coordinators::CoordinatorState;
+use dlog_broker_uploads::periods;
 use dlog_env::task::{BoxFuture, boxed};
-use dlog_metadata::restore::Restore;
 use dlog_objects::Checked;
-use dlog_remote::{Backup, BackupKind, PartitionCopy, TailEnd};
+use dlog_remote::{Backup, BackupKind, TailEnd};
 use dlog_security::acl::Operation;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -31,6 +28,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::compat::{FurtherStoreResult, FurtherStoreTask};
+use super::restore::{self, RestoreRequest, Restoring};
 use super::status::{CopiesStatus, status, tail_ends};
 use super::tiered::{self, MendRequest};
 use super::{Backups, ask_all, audit, make, session};
@@ -70,21 +68,6 @@ pub enum StoreTask {
     UnknownTopic(Uuid, bool),
 }
 
-/// The choices for the restore of a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreRequest {
-    /// The name that the topic had.
-    pub topic: String,
-    /// The state of it.
-    pub source: Source,
-    /// The name of the new topic.
-    pub new_name: String,
-    /// Each partition ends before its first batch with a later timestamp, in Unix ms.
-    pub until_ms: Option<i64>,
-    /// Settings that replace those that the topic had.
-    pub configs: Vec<(String, String)>,
-}
-
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,21 +92,6 @@ pub enum StoreResult {
     Mended(Vec<(i32, Result<Mended, String>)>),
     /// Of `UnknownTopic`: its name, and the offsets of its partitions.
     UnknownTopic(String, Vec<(i32, Range<i64>)>),
-}
-
-/// A restore that has begun.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restoring {
-    /// Whether the records are those of a topic that was deleted.
-    pub is_of_deleted: bool,
-    /// Their size.
-    pub size_bytes: u64,
-    /// The partitions that stay empty, because their manifest is missing.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub without_manifests: Vec<i32>,
-    /// The other partitions that lack records.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub with_gaps: Vec<i32>,
 }
 
 impl StoreTask {
@@ -280,7 +248,12 @@ async fn run(
         StoreTask::Mend(request) => StoreResult::Mended(tiered::mend(state, request).await?),
         StoreTask::UnknownTopic(id, forgets) => tiered::unknown_topic(state, id, forgets).await?,
         StoreTask::ListBackups => {
-            StoreResult::Backups(session(state)?.background.list_backups().await?)
+            let session = session(state)?;
+            let mut list = session.background.list_backups_as_kept().await?;
+            // This node's tails may not report a new delay yet.
+            list.limit_life(periods(state).backup_life_ms());
+            list.withdraw_expired(session.now_ms(state));
+            StoreResult::Backups(list)
         }
         StoreTask::CreateBackup(name) => {
             let backup =
@@ -312,7 +285,7 @@ async fn run(
             StoreResult::Deleted
         }
         StoreTask::RestoreTopic(request) => {
-            StoreResult::Restoring(restore_topic(state, id, request).await?)
+            StoreResult::Restoring(restore::begin(state, id, request).await?)
         }
     })
 }
@@ -329,84 +302,4 @@ async fn run_further(
             Ok(FurtherStoreResult::DeletedTopics(topics))
         }
     }
-}
-
-/// Creates the topic with this id.
-async fn restore_topic(
-    state: &Arc<CoordinatorState>,
-    id: Uuid,
-    request: RestoreRequest,
-) -> Result<Restoring, TopicError> {
-    let RestoreRequest {
-        topic: name,
-        source,
-        new_name,
-        until_ms,
-        configs,
-    } = request;
-    let session = session(state)?;
-    state.cluster.catch_up_for_command().await;
-    let (archive, image) = (&session.background, state.image());
-    match image.topic(&new_name) {
-        Some(topic) if topic.id == id => return Ok(Restoring::default()),
-        _ if internal_topics::is_internal(&new_name) => {
-            let message = format!(
-                "{new_name} is an internal topic: restore it under another name with --as NAME"
-            );
-            return Err(TopicError::new(
-                ResponseError::InvalidTopicException,
-                message,
-            ));
-        }
-        Some(_) => {
-            let message = format!(
-                "the topic {new_name} exists: restore under another name with --as NAME. `dlog topic restore {name} --list` shows the deleted topics, and --id ID chooses one"
-            );
-            return Err(TopicError::new(ResponseError::TopicAlreadyExists, message));
-        }
-        None => {}
-    }
-    let mut found = topic::find(archive, &image, &name, &source).await?;
-    found.facts.name.clone_from(&new_name);
-    found.facts.configs.extend(configs);
-    let settings: Vec<_> = found.facts.configs.clone().into_iter().collect();
-    let image = state.remote.image_for_topic(&settings, false).await?;
-    check_new_topic(&state.cluster.planner(&image), &found.facts)?;
-
-    let size_bytes = found.partitions.iter().map(PartitionCopy::size_bytes).sum();
-    let leader_epoch = found
-        .partitions
-        .iter()
-        .map(|copy| copy.leader_epoch)
-        .max()
-        .unwrap_or(0);
-    let staying_brokers = image.brokers().filter(|it| !it.is_leaving).count();
-    let restore = Restore {
-        url: archive.store.url().to_owned(),
-        cluster: state.identity.cluster_id.clone(),
-        backup: topic::write_plan(archive, id, found.partitions, session.now_ms(state)).await?,
-        topic: found.id,
-        until_ms,
-        // Consumers have positions only under the old name.
-        leaves_gap: new_name == name,
-        replicas: found
-            .facts
-            .replicas
-            .filter(|count| usize::from(*count) <= staying_brokers),
-        nodes: 1,
-        planned: None,
-    };
-    let begin = RestoreStep::Begin {
-        id,
-        topic: found.facts,
-        leader_epoch: leader_epoch.saturating_add(LEADER_EPOCH_GAP),
-        restore,
-    };
-    state.cluster.submit(Command::Restore(begin)).await?;
-    Ok(Restoring {
-        is_of_deleted: found.is_deleted,
-        without_manifests: found.without_manifests,
-        with_gaps: found.with_gaps,
-        size_bytes,
-    })
 }

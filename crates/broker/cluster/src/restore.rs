@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dlog_backup::recovered_metadata::restoring_topic;
 use dlog_metadata::record::RESTORE_VERSION;
-use dlog_metadata::restore::Restore;
+use dlog_metadata::restore::{Restore, finished_record, forget_deleted};
 use dlog_metadata::{MetadataRecord, TopicImage};
 use dlog_remote::{PartitionId, TopicFacts};
 use serde::{Deserialize, Serialize};
@@ -44,6 +44,9 @@ pub enum RestoreStep {
         registered: i64,
         /// The partitions, with the leader epochs in which they were restored.
         partitions: Vec<(PartitionId, i32)>,
+        /// The node's time, in Unix ms. Releases before 0.5.0 do not send it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        now_ms: Option<i64>,
     },
 }
 
@@ -73,12 +76,13 @@ impl RestoreStep {
                 node,
                 registered,
                 partitions,
+                now_ms,
             } => {
                 let is_same = image
                     .broker(*node)
                     .is_some_and(|broker| broker.epoch == *registered);
                 Ok(match is_same && image.is_active(*node) {
-                    true => finish(planner, *node, partitions),
+                    true => finish(planner, *node, partitions, *now_ms),
                     false => Vec::new(),
                 })
             }
@@ -134,6 +138,7 @@ fn finish(
     planner: &Planner<'_>,
     node: i32,
     partitions: &[(PartitionId, i32)],
+    now_ms: Option<i64>,
 ) -> Vec<MetadataRecord> {
     let mut epochs = BTreeMap::new();
     epochs.extend(partitions.iter().copied());
@@ -159,10 +164,16 @@ fn finish(
                 is_whole = false;
             }
         }
-        ended.extend(is_whole.then_some(MetadataRecord::RestoreChanged {
-            topic_id: topic.id,
-            restore: None,
-        }));
+        if is_whole {
+            ended.push(MetadataRecord::RestoreChanged {
+                topic_id: topic.id,
+                restore: None,
+            });
+            ended.extend(now_ms.map(|ms| finished_record(topic.id, ms)));
+        }
+    }
+    if !ended.is_empty() {
+        ended.extend(forget_deleted(planner.image));
     }
     [changes.into_records(), ended].concat()
 }

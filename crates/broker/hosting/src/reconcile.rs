@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::compaction;
-use crate::maintenance::{remove_later, retire_partition, retire_topic};
+use crate::maintenance::{close_for_upload, remove_later, retire_partition, retire_topic};
 use crate::state::HostState;
 
 /// Number of topics that are handled in parallel.
@@ -362,6 +362,9 @@ fn notify_coordinator(state: &HostState, partition: &Arc<Partition>) {
 fn remove(state: &Arc<HostState>, image: &MetadataImage, id: Uuid) {
     let hosted = state.partitions.remove(id);
     if let Some(hosted) = &hosted {
+        if let Some(topic) = image.deleted_topic(id) {
+            close_for_upload(state, topic, hosted);
+        }
         state.metrics.forget_topic(&hosted.name);
         state.flushed.forget(id, hosted.partitions().len());
         for partition in hosted.partitions() {

@@ -282,6 +282,7 @@ pub(crate) async fn enter(
         cluster,
         port,
         epoch,
+        is_rolled_back: lost == LostData::RolledBack,
         metadata_damage,
     }))
 }
@@ -353,6 +354,8 @@ pub(crate) struct Entered {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) port: Arc<PeerPort>,
     epoch: i64,
+    /// Whether the logs may lack records that were acknowledged after a flush.
+    is_rolled_back: bool,
     /// The damage because of which the node has copied the metadata again.
     metadata_damage: Option<String>,
 }
@@ -366,6 +369,14 @@ pub(crate) fn open(entered: &Entered, runtime: tokio::runtime::Handle) -> Result
     let values = BrokerValues::given(&config.settings);
     let (dir, image) = (&config.data_dir, cluster.image());
     let node_id = cluster.identity.node_id;
+    let (place, journal) = ((&*env.disk, &**dir), &folder.journal);
+    dlog_broker_uploads::prepare_deleted_logs(
+        place,
+        journal,
+        &image,
+        node_id,
+        entered.is_rolled_back,
+    );
     let tidied = directories::tidy(&*env.disk, dir, &image, node_id).map_err(io("tidy", dir))?;
     metrics.stray_folders.set(tidied.strays as i64);
     let flushed = FlushedPartitions::open(

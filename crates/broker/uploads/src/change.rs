@@ -85,7 +85,7 @@ pub(super) async fn run(
     }
     open.writer.abandon();
     change.offload(open.stored()).await?;
-    if led.is_copied {
+    if led.is_copied && !led.is_deleted {
         change.take_over_some(&mut open).await?;
     }
     led.state.lock().open = Some(open);
@@ -104,6 +104,7 @@ pub(super) fn describe(led: &Led, draft: &mut Manifest, end: i64) {
     stored.extend((epochs.into_iter()).map(|(epoch, offset)| EpochStart { epoch, offset }));
     draft.origin.topic = led.state.lock().topic.clone();
     draft.origin.log_end = end;
+    draft.origin.is_final = false;
     draft.origin.holes_before = read::facts(led).holes_before;
 }
 
@@ -343,6 +344,20 @@ impl<'a> Change<'a> {
                 .note_segments(added.has_full_one, added.has_backlog, began_ms);
         }
         Ok(())
+    }
+
+    /// Marks the manifest of a deleted partition as final. Its segments must reach `end`, the end of the log.
+    pub(super) async fn make_final(&self, end: i64) -> Result<(), Failed> {
+        let mut open = self.led.state.lock().open.take().ok_or(Failed::Changed)?;
+        assert!(
+            self.led.is_deleted && open.stored().remote_end() >= end,
+            "only the whole log of a deleted topic is final"
+        );
+        let draft = open.writer.begin(self.remote.node.random.uuid());
+        describe(self.led, draft, end);
+        // Without a lineage, any later leader must change the manifest before it adds records.
+        (draft.origin.is_final, draft.origin.lineage) = (true, 0);
+        Ok(open.commit(&self.session.archive).await?)
     }
 
     /// Writes the draft with the state of the log, which could be copied up to `end`.

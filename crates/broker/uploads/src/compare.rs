@@ -49,6 +49,10 @@ impl Change<'_> {
             reader.check_leads().and(agreement)
         });
         let agreement = agreement.await?;
+        if agreement.is_lost && led.is_deleted {
+            let reason = "object storage contains records that the log lacks";
+            return Err(Failed::Halted(reason.to_owned()));
+        }
         if agreement.is_lost {
             self.give_up_lost(&mut open, agreement).await?;
         }
@@ -101,6 +105,9 @@ impl Change<'_> {
             return Ok(());
         }
         let skip = move || {
+            if led.is_deleted {
+                return Ok(led.log.delete_records_before(to).map(drop)?);
+            }
             let deleted = led
                 .partition
                 .while_leading(led.epoch, |log| log.delete_records_before(to));

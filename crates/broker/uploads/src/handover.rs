@@ -226,6 +226,7 @@ mod tests {
             end,
             leader_epoch: 1,
             last_epoch: Some(0),
+            is_required: false,
         }]
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Led {
     pub(super) inherited_holes_before: i64,
     /// Whether its topic is copied. Otherwise earlier copies become garbage.
     pub(super) is_copied: bool,
+    /// Whether its topic was deleted. Then nothing else uses the log.
+    pub(super) is_deleted: bool,
     /// Held by a change, and by the task of an operator.
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) state: Mutex<LedState>,
@@ -139,6 +141,7 @@ impl Led {
             log,
             epoch,
             is_copied,
+            is_deleted: false,
             changing: tokio::sync::Mutex::default(),
             state: Mutex::new(led),
         })
@@ -150,15 +153,28 @@ impl Led {
 
     /// Checks that the log is still that of this leader. Call it after a read: a follower may have truncated the log meanwhile.
     pub(super) fn check_leads(&self) -> Result<(), Failed> {
-        match self.partition.leads() && self.log.role() == (Role::Leader { epoch: self.epoch }) {
-            true => Ok(()),
-            false => Err(Failed::Changed),
+        let leads = self.is_deleted || self.partition.leads();
+        if leads && self.log.role() == (Role::Leader { epoch: self.epoch }) {
+            Ok(())
+        } else {
+            Err(Failed::Changed)
         }
     }
 
     /// The last manifest that is known to agree with the log.
     pub(super) fn manifest(&self) -> Option<Arc<Manifest>> {
         Some(self.state.lock().listed.as_ref()?.manifest.clone())
+    }
+
+    /// That manifest, if its segments contain the log from its start to `end`.
+    pub(super) fn manifest_until(&self, known: &LedState, end: i64) -> Option<Arc<Manifest>> {
+        let manifest = &known.listed.as_ref()?.manifest;
+        let is_complete = manifest.remote_end() >= end
+            && manifest.log_start() <= self.log.log_start_offset()
+            && !known.needs_whole_copy
+            && !known.needs_inspection
+            && !self.may_have_erased_copies(known, manifest);
+        is_complete.then(|| manifest.clone())
     }
 
     pub(super) fn tiering(&self) -> Tiering {
@@ -294,6 +310,10 @@ impl Session {
             return CopyState::NotLed;
         };
         let (log, start) = (&led.log, led.log.log_start_offset());
+        if noted.is_required && !led.is_copied {
+            // This node has not applied the backup's metadata yet, or has newer metadata.
+            return CopyState::NotLed;
+        }
         if !led.is_copied || noted.end <= start {
             let end = noted.end.max(start);
             let empty =
@@ -310,14 +330,7 @@ impl Session {
         }
         let mut known = led.state.lock();
         known.progress.need(noted.end);
-        let manifest = known.listed.as_ref().map(|listed| listed.manifest.clone());
-        let manifest = manifest.filter(|it| {
-            it.remote_end() >= noted.end
-                && it.log_start() <= start
-                && !known.needs_whole_copy
-                && !known.needs_inspection
-                && !led.may_have_erased_copies(&known, it)
-        });
+        let manifest = led.manifest_until(&known, noted.end);
         let failure = known.failure.clone();
         drop(known);
         match (manifest, failure) {
@@ -325,8 +338,7 @@ impl Session {
             (Some(manifest), _) => {
                 let mut copy = PartitionCopy::of_manifest(&self.archive.names, noted.id, &manifest);
                 // Records that were deleted a moment ago stay deleted.
-                copy.offsets.start = start;
-                copy.pieces.retain(|piece| piece.offsets.end > start);
+                copy.skip_before(start);
                 copy.cut(noted.end);
                 CopyState::Done(copy)
             }

@@ -13,7 +13,9 @@
 //!   `upload`: segments from these batches; `whole_copy`: a new copy of the whole log.
 //! * `tails`: writes tails. `marks`: how far partitions are copied, on leaders and followers; compaction stops there.
 //! * `complete`: the time until which the store has all records. `handover`: keeps it correct while partitions move.
-//! * `restoring`: restores partitions; `restored_log`: the appends to one of them; `attach`: its released segments.
+//! * `deleted`: uploads the rest of a deleted topic before its directories are removed.
+//! * `restoring`: restores partitions; `restored_log`: the appends to one of them; `attach`: its released segments;
+//!   `retention_pause`: suspends retention afterwards.
 //!
 //! These modules are for tiered storage:
 //!
@@ -26,7 +28,8 @@
 //!
 //! `dlog-remote` makes the decisions, and `dlog-backup` reads and writes the objects.
 //!
-//! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied.*
+//! *No worker thread, lock or acknowledgement waits for the store. Only committed and flushed records are copied,
+//! except that a deleted topic is copied up to its log end.*
 //!
 //! This crate is internal to `dlog-broker`, and its API can change in any release.
 
@@ -38,6 +41,7 @@ mod change;
 mod compacted;
 mod compare;
 mod complete;
+mod deleted;
 mod handover;
 mod led;
 mod marks;
@@ -53,6 +57,7 @@ mod replace;
 mod restored_log;
 mod restoring;
 mod retention;
+mod retention_pause;
 mod scan;
 mod session;
 mod stale;
@@ -70,8 +75,9 @@ use dlog_broker_cluster::Cluster;
 use dlog_broker_cluster::message::uploads::NodeCopies;
 use dlog_broker_node::NodeState;
 use dlog_broker_node::error::BrokerError;
-use dlog_broker_node::partitions::Partitions;
+use dlog_broker_node::partitions::{Partitions, TopicSettings};
 use dlog_env::task::BoxFuture;
+use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::broker::RemoteValues;
 use dlog_objects::Location;
 use dlog_remote::Periods;
@@ -79,6 +85,7 @@ use dlog_storage::StorageError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 
+pub use self::deleted::{last_leader, prepare_deleted_logs};
 pub use self::metrics::encode_tiered;
 pub use self::reader::ReadRequest;
 pub use self::reader::RecordRead;
@@ -105,7 +112,7 @@ pub(crate) enum Failed {
     /// The next attempt begins from the new state.
     #[error("the log or its leader has changed meanwhile")]
     Changed,
-    /// The manifest of a tiered partition cannot be trusted. The text has the way out.
+    /// The manifest of a tiered partition, or the log of a deleted one, cannot be trusted. The text gives the reason.
     #[error("{0}")]
     Halted(String),
     #[error("{0}")]
@@ -132,6 +139,7 @@ pub struct Remote {
     session: watch::Sender<Option<Arc<Session>>>,
     marks: marks::KnownMarks,
     restores: restoring::Restores,
+    deleted: deleted::DeletedTopics,
     /// The things that fail at the moment, by the name of the work.
     problems: Mutex<BTreeMap<&'static str, String>>,
     /// Whether the store says that another cluster has replaced this one.
@@ -212,6 +220,7 @@ impl Remote {
             session: watch::Sender::new(None),
             marks: marks::KnownMarks::default(),
             restores: restoring::Restores::default(),
+            deleted: deleted::DeletedTopics::default(),
             problems: Mutex::default(),
             superseded: watch::Sender::new(false),
             mark_is_read: SetOnce::new(),
@@ -222,6 +231,15 @@ impl Remote {
     /// The use of the store, if there is one.
     pub fn session(&self) -> Option<Arc<Session>> {
         self.session.borrow().clone()
+    }
+
+    /// The settings on this node of a topic that has these settings of its own.
+    pub fn topic_settings(
+        &self,
+        image: &MetadataImage,
+        own: &BTreeMap<String, String>,
+    ) -> TopicSettings {
+        TopicSettings::resolve(own, image, self.node.node_id(), &self.node.settings())
     }
 
     /// Waits until there is a store.

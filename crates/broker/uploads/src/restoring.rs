@@ -180,6 +180,7 @@ async fn report_finished(
             node: own.node_id,
             registered: own.epoch,
             partitions,
+            now_ms: Some(remote.node.now_ms()),
         };
         // The next look repeats it.
         let _ = remote.cluster.submit(Command::Restore(finish)).await;

@@ -172,13 +172,15 @@ impl Remote {
         }
         let offloaded = self.offloaded(partition);
         let segments: Vec<_> = offloaded.iter().flat_map(Offloaded::segments).collect();
-        let mut report = log.apply_retention_with(&segments, now_ms)?;
+        let is_paused = self.is_retention_paused(partition, log, now_ms);
+        // No record is too old at time 0, and the limit of the size still applies.
+        let mut report = log.apply_retention_with(&segments, if is_paused { 0 } else { now_ms })?;
         let overdue = self.overdue(partition, log, now_ms)?;
         if let Some(led) = self.led(partition) {
             led.state.lock().overdue = overdue;
         }
         let lacks_manifest = partition.leads() && log.has_offloaded() && offloaded.is_none();
-        let again_ms = (overdue.bytes > 0 || lacks_manifest).then_some(now_ms);
+        let again_ms = (overdue.bytes > 0 || lacks_manifest || is_paused).then_some(now_ms);
         report.next_ms = [report.next_ms, overdue.next_ms, again_ms]
             .into_iter()
             .flatten()

@@ -19,7 +19,9 @@ use super::handover::{self, Handovers};
 use super::led::Led;
 use super::pace::Pace;
 use super::reader::Reader;
-use super::{Failed, Remote, blocking, marks, periods, retry_ms, scan, sleep_ms, store_id, tails};
+use super::{
+    Failed, Remote, blocking, deleted, marks, periods, retry_ms, scan, sleep_ms, store_id, tails,
+};
 
 /// The name of the store's own problems.
 pub(super) const WORK: &str = "store";
@@ -117,6 +119,7 @@ impl Session {
             () = self.watch_mark(remote) => {}
             () = self.keep_checked(remote) => {}
             () = scan::run(remote, self) => {}
+            () = deleted::run(remote, self) => {}
             () = tails::run(remote, self) => {}
             () = marks::send(remote, self) => {}
             () = handover::confirm(remote, self) => {}

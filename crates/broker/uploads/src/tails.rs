@@ -151,6 +151,7 @@ async fn write(
                 node: remote.node.node_id(),
                 complete_until_ms,
                 next_within_ms: periods.sign_of_life_ms(),
+                backup_life_ms: Some(periods.backup_life_ms()),
                 entries: entries.iter().map(|(_, entry)| entry.clone()).collect(),
                 ends,
             };

@@ -156,6 +156,9 @@ pub struct NotedEnd {
     pub leader_epoch: i32,
     /// The leader epoch of the last record.
     pub last_epoch: Option<i32>,
+    /// Whether the backup's metadata says that the topic is uploaded. A leader with other metadata must not return an empty copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_required: bool,
 }
 
 /// The copy of a partition, for a backup.
@@ -168,7 +171,7 @@ pub enum CopyState {
     Waits,
     /// The last attempt of the leader failed, for this reason.
     Fails(String),
-    /// The asked node does not lead the partition.
+    /// The asked node does not lead the partition, or does not upload it yet.
     NotLed,
     /// The state at that end is gone: compaction has passed it, or an unclean election has replaced records.
     Gone,

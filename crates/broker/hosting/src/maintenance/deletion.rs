@@ -1,8 +1,8 @@
 //! Removes the folders of deleted topics, and of partitions that have moved to other nodes.
 //!
 //! A deletion is a durable record of the metadata before any folder is touched. Then the folders are renamed, so that
-//! the name is free at once. After `file.delete.delay.ms` they are removed. Last, the metadata forget the topic. *Until
-//! then they keep it, so that the next start continues the deletion after a crash at any moment.*
+//! the name is free at once. After `file.delete.delay.ms`, and after the topic's last upload, they are removed. Last, the metadata
+//! forget the topic. *Until then they keep it, so that the next start continues the deletion after a crash at any moment.*
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker_cluster::Command;
+use dlog_broker_node::partitions::HostedTopic;
 use dlog_broker_node::partitions::directories::{self, Owner, deleted_name, folder_name};
 use dlog_broker_node::state::UpkeepWork;
 use dlog_env::task::boxed;
 use dlog_metadata::TopicImage;
 use dlog_metadata::configs::topic::TopicValues;
 use dlog_storage::disk::Disk;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::deletions::Leftover;
@@ -26,6 +28,30 @@ const FOLDERS_AT_ONCE: usize = 32;
 
 /// For the pacer, the removal of a directory or of a segment costs as much as writing this many bytes.
 pub(super) const REMOVAL_COST_BYTES: u64 = 32 << 10;
+
+/// Time between two checks whether the last upload of a deleted topic has finished.
+const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Number of logs of a deleted topic that are closed in parallel.
+const PARALLEL_CLOSES: usize = 8;
+
+/// Closes the logs of a deleted topic that this node must still upload, so that their directories contain all records.
+pub(crate) fn close_for_upload(state: &HostState, topic: &TopicImage, hosted: &HostedTopic) {
+    let indexes = state.remote.partitions_to_finish(topic);
+    let logs = indexes
+        .iter()
+        .filter_map(|it| hosted.partition(*it)?.log().ok());
+    let logs = Mutex::new(logs.collect::<Vec<_>>());
+    let threads = indexes.len().min(PARALLEL_CLOSES);
+    state.env.threads.side_by_side(threads, "dlog-close", || {
+        while let Some(log) = { logs.lock().pop() } {
+            if log.offline_reason().is_some() || log.close().is_err() {
+                // The upload then reports that the directory may lack records.
+                let _ = directories::unmark(&*state.env.disk, log.dir());
+            }
+        }
+    });
+}
 
 /// Renames the folders of a topic whose deletion is durable, and plans their removal.
 pub fn retire_topic(state: &HostState, topic: &Arc<TopicImage>) {
@@ -91,8 +117,9 @@ pub fn go_on(state: &HostState, folders: Vec<PathBuf>) {
     }
 }
 
-/// Plans the removal of a deleted topic's folders after `file.delete.delay.ms`.
+/// Begins the last upload of a deleted topic, and plans the removal of its folders after `file.delete.delay.ms`.
 pub(crate) fn remove_later(state: &HostState, topic: Arc<TopicImage>) {
+    state.remote.finish_uploads(&topic);
     let at = Instant::now() + delay(state, &topic);
     state.deletions.add(at, Leftover::Topic(topic, 0));
     // The thread is gone only when the server stops. The next start continues the removal.
@@ -125,6 +152,10 @@ pub(super) fn remove_due(state: &HostState) {
             if let Err(error) = remove_renamed(&*state.env.disk, &state.config.data_dir, &folder) {
                 tracing::warn!(event = "folder_stays", folder = %folder.display(), %error, "a deleted partition stays on the disk until the next start");
             }
+        }
+        Leftover::Topic(ref topic, _) if !state.remote.release_deleted(topic.id) => {
+            let at = Instant::now() + UPLOAD_CHECK_INTERVAL;
+            state.deletions.add(at, leftover);
         }
         Leftover::Topic(topic, from) => remove_topic(state, topic, from),
     }

@@ -21,7 +21,7 @@ pub use crate::deletions::Deletions;
 use crate::state::HostState;
 pub use deletion::go_on as go_on_deleting;
 pub use deletion::retire_topic;
-pub(crate) use deletion::{remove_later, retire_partition};
+pub(crate) use deletion::{close_for_upload, remove_later, retire_partition};
 use reopening::retry_unopened;
 
 /// Interval of retention and compaction while the disk is nearly full.

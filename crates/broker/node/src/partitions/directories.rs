@@ -113,6 +113,15 @@ pub(crate) fn mark(disk: &dyn Disk, dir: &Path, id: Uuid) -> io::Result<()> {
     file.write_all_at(&mut [IoSlice::new(owner_text(id).as_bytes())], 0)
 }
 
+/// Durably removes the owner of a deleted partition's directory, so that its log no longer counts as complete.
+///
+/// # Errors
+/// The operating system's error.
+pub fn unmark(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    disk.remove_file(&dir.join(PARTITION_METADATA))?;
+    disk.sync_dir(dir)
+}
+
 /// The text that names the owner of a folder.
 pub(crate) fn owner_text(id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}\n", kafka_uuid(id))
@@ -314,8 +323,10 @@ pub fn tidy(
             has_renamed |= retired.is_some();
             match retired {
                 Some(Retired::MovedAside) => found.strays += 1,
-                Some(Retired::Deleted(folder)) => found.deleted.push(folder),
-                None => {}
+                Some(Retired::Deleted(folder)) if !is_of_deleted_topic(image, node_id, &folder) => {
+                    found.deleted.push(folder);
+                }
+                Some(Retired::Deleted(_)) | None => {}
             }
         }
     }
@@ -323,6 +334,13 @@ pub fn tidy(
         disk.sync_dir(data_dir)?;
     }
     Ok(found)
+}
+
+/// Whether a renamed directory is removed with its deleted topic, which may wait for an upload first.
+fn is_of_deleted_topic(image: &MetadataImage, node_id: i32, dir: &Path) -> bool {
+    let name = dir.file_name().and_then(|name| name.to_str());
+    let id = name.and_then(|name| retired_id(name, DELETED));
+    id.is_some_and(|id| image.has_folders(id, node_id))
 }
 
 fn is_in_use(image: &MetadataImage, node_id: i32, name: &str) -> bool {

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use dlog_metadata::TopicImage;
 use dlog_replication::PartitionState;
 use dlog_storage::{Log, LogEvent, StorageError, integrity};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use tokio::sync::mpsc::unbounded_channel;
 use uuid::Uuid;
 
 use super::faults::Faults;
@@ -145,6 +147,27 @@ impl Partition {
         });
         partition.opened(log);
         partition
+    }
+
+    /// A partition of a deleted topic, for reading its log. It has no role, and no periodic task or repair ever sees it.
+    pub fn of_deleted_topic(
+        topic: &TopicImage,
+        index: i32,
+        state: PartitionState,
+        log: Arc<Log>,
+    ) -> Arc<Self> {
+        let id = PartitionId {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            index,
+            dir: log.dir().to_owned(),
+        };
+        let unheard = PartitionAlerts {
+            uncommitted: unbounded_channel().0,
+            broken: unbounded_channel().0,
+            damaged: unbounded_channel().0,
+        };
+        Self::new(id, Ok(log), state, Arc::default(), unheard)
     }
 
     /// Takes the result of opening the log, at first or when it was tried again.

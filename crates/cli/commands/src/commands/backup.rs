@@ -94,6 +94,7 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
     connection::run(async move {
         match command {
             BackupCommand::Create { name } => {
+                let is_named = name.is_some();
                 let name = name.unwrap_or_else(|| {
                     jiff::Timestamp::now()
                         .strftime("%Y-%m-%dT%H%M%SZ")
@@ -105,6 +106,12 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
                     bail!("unexpected response");
                 };
                 print_done(&remote, "created", &backup)?;
+                if is_named && !remote.json {
+                    connection::note(&format!(
+                        "to keep it longer, copy it to another location: dlog backup copy {} URL",
+                        backup.name
+                    ));
+                }
                 return Ok(ExitCode::from(u8::from(backup.lacking_partitions > 0)));
             }
             BackupCommand::List(place) => print_list(&remote, &list(&remote, &place).await?)?,
@@ -146,7 +153,7 @@ pub fn run(arguments: BackupArgs) -> Result<ExitCode> {
 
 async fn list(remote: &RemoteArgs, place: &PlaceArgs) -> Result<BackupList> {
     if !place.is_own() {
-        return Ok(place.archive(remote).await?.list_backups().await?);
+        return Ok(place.archive(remote).await?.list_backups_as_kept().await?);
     }
     match in_cluster(remote, StoreTask::ListBackups).await? {
         StoreResult::Backups(list) => Ok(list),

@@ -1,5 +1,6 @@
 //! `dlog recover`: starts a new cluster with the data of a lost one. When the data folder is ready, it goes on as `dlog serve`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -7,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::clusters;
-use dlog_backup::recovered_metadata::{is_left_out, is_recovered};
+use dlog_backup::recovered_metadata::is_recovered;
 use dlog_backup::recovery::{Recovery, Request};
 use dlog_backup::streams::{self, Streams};
 use dlog_broker::BrokerConfig;
@@ -18,6 +19,8 @@ use dlog_cli_common::times::shown;
 use dlog_cli_common::units::shown_bytes;
 use dlog_env::Env;
 use dlog_metadata::configs::broker::{BrokerValues, RemoteValues};
+use dlog_metadata::configs::resolve_broker;
+use dlog_metadata::configs::topic::TopicValues;
 use dlog_objects::{Location, Store};
 use dlog_remote::PartitionCopy;
 use dlog_remote::names::Names;
@@ -53,9 +56,9 @@ pub struct RecoverArgs {
     /// The default is the newest backup. Producers are rejected, and nothing is written to object storage.
     #[arg(long)]
     read_only: bool,
-    /// Disable retention, which would delete old records within minutes.
+    /// Disable retention permanently.
     ///
-    /// Sets retention.ms=-1 and retention.bytes=-1 on all topics.
+    /// Without this flag, retention by age resumes 24 hours after the restore. Sets retention.ms=-1 and retention.bytes=-1 on all topics.
     #[arg(long)]
     keep_records: bool,
     /// Confirm that all nodes of the old cluster are stopped.
@@ -167,7 +170,7 @@ async fn prepare_folder(arguments: &RecoverArgs, config: &BrokerConfig) -> Resul
     let recovery = Recovery::prepare(archive, request, now_ms).await?;
     let copies_to = settings.dlog_remote_url.as_deref().unwrap_or_default();
     let dir = &config.data_dir;
-    eprint!("{}", describe(&recovery, arguments)?);
+    eprint!("{}", describe(&recovery, arguments, config)?);
     if !arguments.read_only {
         let found = streams::find(recovery.archive(), &recovery.image, &recovery.partitions);
         eprint!("{}", describe_streams(&found.await?)?);
@@ -242,7 +245,7 @@ fn is_resumed(
 }
 
 /// The part of the plan about the old cluster and its records.
-fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
+fn describe(recovery: &Recovery, arguments: &RecoverArgs, config: &BrokerConfig) -> Result<String> {
     let (archive, mut text) = (recovery.archive(), String::new());
     let last_write = recovery
         .activity
@@ -300,21 +303,38 @@ fn describe(recovery: &Recovery, arguments: &RecoverArgs) -> Result<String> {
             recovery.skipped_topics
         )?;
     }
-    let state_ms = recovery
-        .backup
-        .as_ref()
-        .map(|backup| backup.created_ms)
-        .or(recovery.activity.last_write_ms);
-    let age_hours = state_ms.map_or(0, |ms| (connection::now_ms() - ms) / 3_600_000);
-    if age_hours > 0 && !arguments.keep_records {
+    if !arguments.keep_records {
         writeln!(
             text,
-            "Retention:    the state is {age_hours} h old, and retention deletes expired records at once; --keep-records keeps them"
+            "Retention:    {}",
+            describe_retention(recovery, config)
         )?;
     }
     describe_doubts(recovery, &mut text)?;
-    describe_lacks(recovery, &mut text)?;
+    describe_lacks(recovery, config, &mut text)?;
     Ok(text)
+}
+
+fn describe_retention(recovery: &Recovery, config: &BrokerConfig) -> String {
+    let setting = &RemoteValues::dlog_remote_restore_retention_pause_ms;
+    let resolved = resolve_broker(setting, &recovery.image, None, &config.settings);
+    let pause_ms: Option<i64> = resolved.value().and_then(|it| it.trim().parse().ok());
+    match pause_ms.filter(|ms| *ms > 0) {
+        Some(ms) => format!("{}; --keep-records disables it", retention_pause(ms)),
+        None => format!(
+            "deletes expired records at once, because {} is 0; --keep-records disables it",
+            setting.name
+        ),
+    }
+}
+
+/// The end of the retention pause, for a restore that has not finished yet.
+pub(super) fn retention_pause(pause_ms: i64) -> String {
+    let pause = jiff::SignedDuration::from_millis(pause_ms);
+    let earliest = shown(connection::now_ms().saturating_add(pause_ms));
+    format!(
+        "retention by age is suspended for {pause:#} after the restore, so at least until {earliest}"
+    )
 }
 
 /// The part of the plan about the new cluster. `copies_to` is its `dlog.remote.url`.
@@ -391,12 +411,32 @@ fn describe_doubts(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
-fn describe_lacks(recovery: &Recovery, text: &mut String) -> std::fmt::Result {
+fn describe_lacks(
+    recovery: &Recovery,
+    config: &BrokerConfig,
+    text: &mut String,
+) -> std::fmt::Result {
     if let Some(lack) = recovery.backup.as_ref().and_then(backup::lack) {
         writeln!(text, "INCOMPLETE:   {lack}")?;
     }
     let topics = recovery.image.topics();
-    let left_out = topics.filter(|topic| is_left_out(&topic.configs));
+    let (mut with_records, mut left_out) = (BTreeSet::new(), BTreeSet::new());
+    for copy in &recovery.partitions {
+        with_records.extend((!copy.pieces.is_empty()).then_some(copy.id.topic));
+        left_out.extend(copy.is_left_out.then_some(copy.id.topic));
+    }
+    // The default of `dlog.remote.copy` may come from the old configuration.
+    let node = BrokerValues::given(&config.settings).server.node_id;
+    let left_out = topics.filter(|topic| {
+        let values = TopicValues::resolve(
+            Some(&topic.configs),
+            &recovery.image,
+            node,
+            &config.settings,
+        );
+        left_out.contains(&topic.id)
+            || !(values.dlog_remote_copy || with_records.contains(&topic.id))
+    });
     for topic in left_out.take(MAX_NAMED) {
         let name = &topic.name;
         writeln!(

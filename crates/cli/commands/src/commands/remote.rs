@@ -72,7 +72,7 @@ enum StoreCommand {
     Delete {
         #[command(flatten)]
         place: PlaceArgs,
-        /// Delete the data even if the cluster that was recovered from it has no backup in this object store.
+        /// Delete the data even if no cluster that was recovered from it has a complete backup in this object store.
         #[arg(long)]
         without_successor: bool,
         /// Do not ask for confirmation.

@@ -39,6 +39,10 @@ settings! {
     /// Bytes that a node downloads ahead during a restore. Tail objects shared by many partitions use up to 50% more.
     dlog_remote_restore_buffer_bytes: u32 = ("dlog.remote.restore.buffer.bytes", Some("536870912"), Between(1 << 20, (1 << 31) - 1), OnReload);
 
+    /// How long retention by age stays suspended for a topic after its restore or recovery, in ms. A change also applies to
+    /// topics that are already restored.
+    dlog_remote_restore_retention_pause_ms: i64 = ("dlog.remote.restore.retention.pause.ms", Some("86400000"), Between(0, 315_360_000_000), ClusterWide);
+
     /// Whether a restore continues without the records of missing or damaged objects. Records of aborted transactions
     /// may then become visible.
     dlog_remote_restore_skip_damaged: bool = ("dlog.remote.restore.skip.damaged", Some("false"), Any, ClusterWide);

@@ -106,10 +106,12 @@ pub async fn in_cluster(remote: &RemoteArgs, task: StoreTask) -> Result<StoreRes
 
 /// As [`in_cluster`]. If the asked node fails, the next one does the task again, which changes nothing more.
 pub async fn work(client: &Client, task: StoreTask) -> Result<StoreResult> {
-    let question = Question::Store {
-        id: Uuid::new_v4(),
-        task,
-    };
+    work_as(client, Uuid::new_v4(), task).await
+}
+
+/// As [`work`], with a new random id for the task. A restored topic gets this id.
+pub async fn work_as(client: &Client, id: Uuid, task: StoreTask) -> Result<StoreResult> {
+    let question = Question::Store { id, task };
     match reply_in(&last_answer(client, &question).await?)? {
         Reply::Store(result) => Ok(*result),
         _ => bail!("unexpected response"),

@@ -9,6 +9,7 @@ use dlog_broker_backup_tasks::{CopiesStatus, RestoringTopic};
 use dlog_broker_cluster::message::uploads::NodeCopies;
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::text::write_line;
+use dlog_cli_common::times;
 use dlog_cli_common::units::shown_bytes;
 use dlog_objects::Operation;
 use serde_json::{Value, json};
@@ -26,10 +27,12 @@ pub(super) async fn run(remote: &RemoteArgs) -> Result<ExitCode> {
             cluster_id,
             is_read_only,
             restoring,
+            paused_retention,
             ..
         } = &status;
         connection::print_json(&json!({
             "cluster_id": cluster_id, "is_read_only": is_read_only, "nodes": nodes, "restoring": restoring, "problems": problems,
+            "paused_retention": paused_retention,
         }))?;
     } else {
         print(&status, &problems)?;
@@ -176,6 +179,18 @@ fn print(status: &CopiesStatus, problems: &[String]) -> io::Result<()> {
                 partitions - waiting
             )?,
         }
+    }
+    let paused = &status.paused_retention;
+    if let Some(first) = paused.iter().min_by_key(|it| it.resumes_ms) {
+        let (name, until) = (&first.name, times::shown(first.resumes_ms));
+        let others = match paused.len() - 1 {
+            0 => String::new(),
+            count => format!(", and at least as long for {count} other restored topics"),
+        };
+        writeln!(
+            out,
+            "retention by age is suspended for {name} until {until}{others}"
+        )?;
     }
     problems
         .iter()

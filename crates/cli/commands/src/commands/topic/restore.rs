@@ -9,17 +9,18 @@ use anyhow::{Result, bail};
 use clap::Args;
 use dlog_backup::topic::Source;
 use dlog_broker_backup_tasks::compat::{FurtherStoreResult, FurtherStoreTask};
-use dlog_broker_backup_tasks::{RestoreRequest, StoreResult, StoreTask};
+use dlog_broker_backup_tasks::{RestoreRequest, Restoring, StoreResult, StoreTask};
 use dlog_cli_common::connection::{self, RemoteArgs};
 use dlog_cli_common::text::write_line;
 use dlog_cli_common::times;
 use dlog_cli_common::units::shown_bytes;
 use dlog_client::{Client, ClientError};
+use kafka_protocol::ResponseError;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::commands::backup;
 use crate::commands::remote::access::{self, Progress};
+use crate::commands::{backup, recover};
 
 /// Time between two looks at the progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -53,7 +54,7 @@ pub(super) struct RestoreArgs {
     /// or @ followed by Unix ms.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
     until: Option<i64>,
-    /// A setting of the new topic, such as retention.ms=-1 to keep records that are older than its retention. Repeatable.
+    /// A setting of the new topic, such as retention.ms=-1 to keep old records permanently. Repeatable.
     #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = connection::setting)]
     configs: Vec<(String, String)>,
     /// Return when the restore has begun. `dlog remote status` shows its progress.
@@ -94,33 +95,37 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
         configs,
     };
     let client = remote.connect().await?;
+    let new_id = Uuid::new_v4();
     let StoreResult::Restoring(begun) =
-        access::work(&client, StoreTask::RestoreTopic(request)).await?
+        access::work_as(&client, new_id, StoreTask::RestoreTopic(request)).await?
     else {
         bail!("unexpected response");
     };
-    if !begun.without_manifests.is_empty() {
-        let partitions = &begun.without_manifests;
-        connection::note(&format!(
-            "the partitions {partitions:?} stay empty, because their manifests are missing: --backup NAME may have their records"
-        ));
-    }
-    if !begun.with_gaps.is_empty() {
-        let partitions = &begun.with_gaps;
-        connection::note(&format!(
-            "the partitions {partitions:?} lack records: `dlog remote verify` or `dlog backup list` reports the cause"
-        ));
-    }
-    if !no_wait {
-        wait(&client, &new_name, begun.size_bytes).await?;
+    note_doubts(&begun);
+    let finished = if no_wait {
+        None
+    } else {
+        Some(wait(&client, &new_name, new_id, begun.size_bytes).await?)
+    };
+    let may_have_skipped = match &finished {
+        Some(finished) => finished.may_have_skipped,
+        None => access::status(&client).await?.skips_damage,
+    };
+    if may_have_skipped {
+        connection::note(
+            "the restore may be incomplete, because dlog.remote.restore.skip.damaged is set: the event \
+             records_may_be_missing lists any skipped records",
+        );
     }
     let result = if no_wait { "restoring" } else { "restored" };
-    let lacks_records = !(begun.without_manifests.is_empty() && begun.with_gaps.is_empty());
-    let code = ExitCode::from(u8::from(lacks_records));
+    let is_complete = begun.is_complete() && !may_have_skipped;
+    let code = ExitCode::from(u8::from(!is_complete));
+    let resumes_ms = finished.and_then(|it| it.retention_resumes_ms);
     if remote.json {
-        connection::print_json(
-            &json!({ "topic": new_name, "result": result, "size_bytes": begun.size_bytes }),
-        )?;
+        connection::print_json(&json!({
+            "topic": new_name, "result": result, "size_bytes": begun.size_bytes, "is_complete": is_complete,
+            "retention_pause_ms": begun.retention_pause_ms, "retention_resumes_ms": resumes_ms,
+        }))?;
         return Ok(code);
     }
     let from = match source {
@@ -137,7 +142,41 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RestoreArgs) -> Result<E
         |ms| format!("up to {}", times::shown(ms)),
     );
     write_line!(io::stdout(), "{result} {new_name} from {from} ({extent})")?;
+    if let Some(resumes_ms) = resumes_ms {
+        let until = times::shown(resumes_ms);
+        writeln!(
+            io::stdout(),
+            "retention by age is suspended until {until}; raise retention.ms to keep older records"
+        )?;
+    } else if let Some(pause_ms) = begun.retention_pause_ms.filter(|_| no_wait) {
+        writeln!(io::stdout(), "{}", recover::retention_pause(pause_ms))?;
+    }
     Ok(code)
+}
+
+/// Explains why a restore is not proven complete.
+fn note_doubts(begun: &Restoring) {
+    let unproven = if begun.is_of_deleted {
+        "may be incomplete, because their last leaders have not finished uploading them. If such a node is down, \
+         start it and restore again"
+    } else {
+        "may be incomplete, because their leaders have not confirmed their offsets: see `dlog remote status`"
+    };
+    for (partitions, problem) in [
+        (
+            &begun.without_manifests,
+            "stay empty, because their manifests are missing: --backup NAME may have their records",
+        ),
+        (
+            &begun.with_gaps,
+            "lack records: `dlog remote verify` or `dlog backup list` reports the cause",
+        ),
+        (&begun.unproven, unproven),
+    ] {
+        if !partitions.is_empty() {
+            connection::note(&format!("the partitions {partitions:?} {problem}"));
+        }
+    }
 }
 
 async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
@@ -173,13 +212,23 @@ async fn list_deleted(remote: &RemoteArgs, name: Option<String>) -> Result<()> {
     Ok(access::print_table(&rows)?)
 }
 
+/// A restore that has finished.
+struct Finished {
+    /// Whether the cluster was allowed to skip damaged objects.
+    may_have_skipped: bool,
+    /// The end of the retention pause, in Unix ms.
+    retention_resumes_ms: Option<i64>,
+}
+
 /// Waits until all partitions serve. The cluster repeats what fails, so problems are shown once and end nothing.
-async fn wait(client: &Client, topic: &str, size_bytes: u64) -> Result<()> {
+async fn wait(client: &Client, topic: &str, id: Uuid, size_bytes: u64) -> Result<Finished> {
     let (progress, mut shown) = (Progress::new(), BTreeSet::new());
-    let mut has_answered = true;
-    loop {
-        match access::status(client).await {
-            Ok(status) if status.restoring.iter().all(|one| one.name != topic) => break,
+    let (mut has_answered, mut may_have_skipped) = (true, false);
+    let status = loop {
+        let status = access::status(client).await;
+        may_have_skipped |= status.as_ref().is_ok_and(|it| it.skips_damage);
+        match status {
+            Ok(status) if status.restoring.iter().all(|one| one.name != topic) => break status,
             Ok(status) => {
                 let nodes = status
                     .nodes
@@ -206,8 +255,20 @@ async fn wait(client: &Client, topic: &str, size_bytes: u64) -> Result<()> {
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
+    };
+    // A deletion also ends a restore, and a client may have created the topic again.
+    let is_there = match client.refresh(topic, false).await {
+        Err(error) if error.response_error() == Some(ResponseError::UnknownTopicOrPartition) => {
+            false
+        }
+        found => found?.id == id,
+    };
+    if !is_there {
+        bail!("the restore is incomplete, because the topic {topic} was deleted meanwhile");
     }
-    // This fails if the restore has ended because the topic was deleted.
-    client.refresh(topic, false).await?;
-    Ok(())
+    let paused = status.paused_retention.iter().find(|it| it.name == topic);
+    Ok(Finished {
+        may_have_skipped,
+        retention_resumes_ms: paused.map(|it| it.resumes_ms),
+    })
 }
