@@ -334,8 +334,14 @@ fn a_compacted_follower_is_copied_again_although_the_isr_is_at_its_minimum() {
 fn verify_replaces_a_leader_that_differs_from_the_majority() {
     let site = Site::start(&[("dlog.scrub.interval.ms", "0")]);
     let leader = site.fill("--replicas 3")[0];
-    let (path, _) = find(&site.log_dir(leader), "log", &value(0)).unwrap();
-    flip_bit_at(&path, EPOCH_POSITION);
+    // With a matching checksum, only the comparison of the replicas can find the change.
+    let (path, position) = find(&site.log_dir(leader), "log", &value(0)).unwrap();
+    flip_bit_at(&path, position);
+    let bytes = fs::read(&path).unwrap();
+    let batch_end = 12 + u32::from_be_bytes(bytes[8..12].try_into().unwrap()) as usize;
+    let checksum = crc32c::crc32c(&bytes[21..batch_end]);
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&checksum.to_be_bytes(), 17).unwrap();
     site.cluster
         .operator()
         .command("cluster verify")
