@@ -273,7 +273,7 @@ settings! {
     /// by then, at the next append.
     max_compaction_lag_ms: i64 = ("max.compaction.lag.ms", Some("9223372036854775807"), AtLeast(1), Some("log.cleaner.max.compaction.lag.ms"));
 
-    /// Largest decompressed size of a record batch, in bytes, where the server has to decompress it.
+    /// Largest decompressed size of a compressed record batch, in bytes.
     max_decompressed_message_bytes: u32 = ("max.decompressed.message.bytes", Some("268435456"), Between(1, 268_435_456), None);
 
     /// Largest record batch accepted, in bytes, after compression.
