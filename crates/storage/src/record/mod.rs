@@ -115,5 +115,5 @@ pub struct Record {
 /// CRC32C (Castagnoli), the checksum of both formats.
 #[inline]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    ::crc32c::crc32c(bytes)
+    crate::checksum::crc32c_append(0, bytes)
 }

@@ -19,6 +19,8 @@
 //!
 //! Each produced record passes this code. So it is always inlined, and its error is a single byte.
 
+use std::hint::cold_path;
+
 use super::condition::EXPECTED_OFFSET;
 use super::varint::{MAX_VARINT_BYTES, MAX_VARLONG_BYTES};
 use super::{BatchHeader, RecordError, TimestampType};
@@ -71,12 +73,20 @@ pub(super) trait Input {
     /// Reads a variable-length integer with at most `bits` bits; see [`super::varint`].
     #[inline(always)]
     fn zigzag(&mut self, bits: u32) -> Result<i64, Flaw> {
+        let raw = self.unsigned(bits)?;
+        Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+    }
+
+    /// Reads a variable-length integer, and leaves its sign in the lowest bit.
+    #[inline(always)]
+    fn unsigned(&mut self, bits: u32) -> Result<u64, Flaw> {
         let mut raw = u64::from(self.byte()?);
         if raw >= 0x80 {
             let mut byte = u64::from(self.byte()?);
             raw = (raw & 0x7f) | (byte << 7);
             let mut shift = 14;
             while byte >= 0x80 {
+                cold_path();
                 byte = u64::from(self.byte()?);
                 if bits - shift < 7 && byte >> (bits - shift) != 0 {
                     return Err(Flaw::Varint);
@@ -85,7 +95,7 @@ pub(super) trait Input {
                 shift += 7;
             }
         }
-        Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+        Ok(raw)
     }
 
     #[inline(always)]
@@ -95,9 +105,10 @@ pub(super) trait Input {
 
     #[inline(always)]
     fn nullable_length(&mut self) -> Result<Option<usize>, Flaw> {
-        match self.zigzag(i32::BITS)? {
-            length @ 0.. => Ok(Some(length as usize)),
-            -1 => Ok(None),
+        match self.unsigned(i32::BITS)? {
+            even if even & 1 == 0 => Ok(Some((even >> 1) as usize)),
+            // −1
+            1 => Ok(None),
             _ => Err(Flaw::NegativeLength),
         }
     }
@@ -238,6 +249,8 @@ impl Parser {
         let header_count = input.length()?;
         let (headers, mut has_condition) = (input.rest(), false);
         for _ in 0..header_count {
+            // It keeps the registers for the fields that every record has.
+            cold_path();
             let key_length = input.length()?;
             if key_length == EXPECTED_OFFSET.len() {
                 has_condition |= input.equals(EXPECTED_OFFSET.as_bytes())?;
