@@ -46,10 +46,10 @@ pub trait SchemaRegistry: Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<(i32, String)>, String>>;
 }
 
-/// The most compressed batches that a node keeps unpacked for their checks.
+/// The most produce requests that decompress batches at the same time.
 const MAX_UNPACKED: usize = 16;
 
-/// Bounds the memory of the checks of all connections.
+/// Bounds the threads that decompress produced batches, or that wait for the memory to do so.
 pub struct UnpackedBatches(Semaphore);
 
 impl Default for UnpackedBatches {
@@ -59,7 +59,7 @@ impl Default for UnpackedBatches {
 }
 
 impl UnpackedBatches {
-    /// Waits for room for one batch. Dropping the permit frees the room.
+    /// Waits for a turn, which ends when the permit is dropped.
     pub async fn reserve(&self) -> Option<SemaphorePermit<'_>> {
         self.0.acquire().await.ok()
     }

@@ -41,7 +41,7 @@ pub struct BrokerState {
     pub loggers: OnceLock<Arc<dyn Loggers>>,
     /// The schema registry of the process, if the program set it.
     pub registry: OnceLock<Box<dyn SchemaRegistry>>,
-    /// Bounds the memory of the checks of schemas.
+    /// The turns of produce requests to decompress their batches.
     pub unpacked_batches: UnpackedBatches,
     /// Number of open connections.
     pub connections: Arc<ConnectionCounts>,
