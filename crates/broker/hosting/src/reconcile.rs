@@ -80,7 +80,7 @@ async fn apply_changes(state: Arc<HostState>) {
             settings_now(&state).await;
         }
         if touched.users || touched.everything {
-            state.users_removed.notify_one();
+            state.users_changed.notify_one();
         }
         // A new controller appends an entry, which wakes this loop.
         let obeyed = std::mem::replace(&mut obeys_verdicts, state.cluster.are_verdicts_in_force());

@@ -71,8 +71,8 @@ pub struct HostState {
     /// The key indexes of the partitions.
     #[doc(hidden)]
     pub key_indexes: KeyIndexes,
-    /// Notified when users have lost a password: their connections end.
-    pub users_removed: Notify,
+    /// Notified when passwords or the token settings change, so that connections with invalid credentials end.
+    pub users_changed: Notify,
     /// Set before the first partition is opened.
     pub observer: OnceLock<Box<dyn PartitionObserver>>,
 }
@@ -168,7 +168,7 @@ impl HostState {
             journal,
             deletions: Deletions::default(),
             key_indexes: KeyIndexes::default(),
-            users_removed: Notify::new(),
+            users_changed: Notify::new(),
             observer: OnceLock::new(),
             node,
             cluster,

@@ -391,7 +391,7 @@ pub fn watch(state: Arc<HostState>, tokens: Arc<Tokens>) -> BoxFuture<'static, (
                 let settings = state.settings().clone();
                 if is_reloaded {
                     // The new settings may reject the users of open connections.
-                    state.users_removed.notify_one();
+                    state.users_changed.notify_one();
                     let gaps = [
                         shared_names(&settings.security, &state.image().security().users),
                         unverified_audience(&settings.security, &settings.tokens),

@@ -403,7 +403,7 @@ pub fn end_revoked(state: std::sync::Arc<BrokerState>) -> BoxFuture<'static, ()>
             tokio::select! {
                 biased;
                 () = state.stopping.cancelled() => return,
-                () = state.users_removed.notified() => {}
+                () = state.users_changed.notified() => {}
             }
             let image = state.image();
             let (settings, users) = (state.settings().clone(), &image.security().users);
