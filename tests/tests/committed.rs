@@ -1,4 +1,4 @@
-//! `dlog consume --committed` against the real server, on transactions in a partition's log.
+//! The isolation levels of `dlog consume` against the real server, on transactions in a partition's log.
 
 #![allow(clippy::unwrap_used)] // A step that fails is a test that fails.
 
@@ -83,7 +83,11 @@ fn only_committed_records_are_consumed() {
         let all = ["consume", "orders", "--from", "beginning"];
         let seen = cli.run(&[&all[..], &["--committed"]].concat()).unwrap();
         assert_eq!(seen.lines().collect::<Vec<_>>(), expected);
-        let seen = cli.run(&all).unwrap();
+        let by_default = cli.output(&all).unwrap();
+        assert_eq!(String::from_utf8(by_default.stdout).unwrap(), seen);
+        let notes = String::from_utf8(by_default.stderr).unwrap();
+        assert!(notes.contains("open transaction"), "{notes}");
+        let seen = cli.run(&[&all[..], &["--uncommitted"]].concat()).unwrap();
         assert_eq!(seen.lines().count(), 60 * 6 + 2);
         // From the middle of transactions, which began before.
         let from = ["consume", "orders", "--committed", "--from", "302"];

@@ -71,8 +71,8 @@ pub struct ConsumeArgs {
     /// deliver whole batches, and the command releases the surplus.
     ///
     /// --from applies only to partitions that are new to the group, and requires a group without members. By default,
-    /// the group's share.auto.offset.reset decides. --key, --partitions, --until, --regex and --committed are not
-    /// supported.
+    /// the group's share.auto.offset.reset decides. --key, --partitions, --until, --regex, --committed and
+    /// --uncommitted are not supported.
     #[arg(long, value_name = "GROUP", conflicts_with = "group")]
     share_group: Option<String>,
     /// How a member of a share group acknowledges the records that it has printed. The default is accept.
@@ -136,9 +136,12 @@ pub struct ConsumeArgs {
     follow: bool,
     #[command(flatten)]
     format: FormatArgs,
-    /// Show only records of committed transactions.
+    /// Skip the records of aborted transactions, and stop before the first open transaction. This is the default.
     #[arg(long)]
     committed: bool,
+    /// Also show the records of open and aborted transactions.
+    #[arg(long, conflicts_with = "committed")]
+    uncommitted: bool,
 }
 
 impl ConsumeArgs {

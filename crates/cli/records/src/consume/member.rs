@@ -112,7 +112,7 @@ async fn join(
     let mut config = GroupConsumerConfig::new(group, subscription);
     config.start = arguments.from();
     config.consumer = ConsumerConfig {
-        committed_only: arguments.committed,
+        committed_only: !arguments.uncommitted,
         ..ConsumerConfig::default()
     };
     let client: Client = super::reading::connect(arguments).await?;

@@ -29,7 +29,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
     let client = connect(arguments).await?;
     output.connect(&client);
     let config = ConsumerConfig {
-        committed_only: arguments.committed,
+        committed_only: !arguments.uncommitted,
         ..ConsumerConfig::default()
     };
     let mut reading = Reading {
@@ -43,6 +43,7 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         last_error: None,
         has_begun: false,
         ends: (!arguments.follows()).then(BTreeMap::new),
+        has_open_transactions: false,
         next_search: Instant::now(),
         damaged: 0,
         idle_polls: 0,
@@ -71,8 +72,8 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         }
         _ => {
             let ends = reading.ends.iter().flat_map(BTreeMap::values).copied();
-            // With --until or --committed, these ends may lie before the last record.
-            let are_all = arguments.until.is_none() && !arguments.committed;
+            // With --until or an open transaction, these ends may lie before the last record.
+            let are_all = arguments.until.is_none() && !reading.has_open_transactions;
             connection::check_position(arguments.from(), ends, are_all)?;
         }
     }
@@ -97,6 +98,11 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         output.flush()?;
     }
     reading.progress.finish_and_clear();
+    if reading.has_open_transactions && !output.is_full() {
+        connection::note(
+            "stopped before an open transaction, so later records are missing; --follow waits for it, and --uncommitted prints them",
+        );
+    }
     ensure!(
         reading.damaged == 0,
         "{} could not be read completely",
@@ -196,6 +202,8 @@ struct Reading<'a> {
     has_begun: bool,
     /// The offset at which reading of each partition ends; `None` when following.
     ends: Option<BTreeMap<TopicPartition, i64>>,
+    /// Whether one of these offsets is the start of an open transaction.
+    has_open_transactions: bool,
     /// Time of the next search for partitions.
     next_search: Instant,
     /// Number of partitions that were not read to the end because of damaged records.
@@ -278,7 +286,7 @@ impl Reading<'_> {
             return Ok(());
         }
         let later = from.from_now_on();
-        let committed = self.arguments.committed;
+        let committed = !self.arguments.uncommitted;
         let at = |place| {
             self.client
                 .known_offsets(topic, partitions, place, committed)
@@ -287,8 +295,19 @@ impl Reading<'_> {
         let mut ends = BTreeMap::new();
         if self.ends.is_some() {
             let until = self.arguments.until;
-            let (found, error) = at(until.map_or(Position::End, Position::Timestamp)).await;
+            let end = until.map_or(Position::End, Position::Timestamp);
+            // The uncommitted ends come first, so that new records do not look like an open transaction.
+            let mut uncommitted_ends = BTreeMap::new();
+            if committed {
+                let client = &self.client;
+                let reachable = Vec::from_iter(starts.keys().copied());
+                (uncommitted_ends, _) = client.known_offsets(topic, &reachable, end, false).await;
+            }
+            let (found, error) = at(end).await;
             (ends, failed) = (found, failed.or(error));
+            let is_held_back =
+                |(index, end)| uncommitted_ends.get(index).is_some_and(|it| it > end);
+            self.has_open_transactions |= ends.iter().any(is_held_back);
         }
         for index in partitions {
             let partition = (topic.clone(), *index);
@@ -489,7 +508,7 @@ impl Reading<'_> {
     /// Continues at the first remaining record if the next ones were deleted.
     async fn skip_deleted(&mut self, partition: &TopicPartition, error: ClientError) -> Result<()> {
         let (topic, index) = partition;
-        let committed = self.arguments.committed;
+        let committed = !self.arguments.uncommitted;
         let first = self
             .client
             .offsets(topic, &[*index], Position::Beginning, committed)

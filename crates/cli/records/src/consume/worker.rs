@@ -176,9 +176,13 @@ pub(super) fn check_options(arguments: &ConsumeArgs, group: &str) -> Result<()> 
     if arguments.regex {
         bail!("a share group cannot subscribe to a pattern; name the topics, without --regex");
     }
-    if arguments.committed {
+    let levels = [
+        ("committed", arguments.committed),
+        ("uncommitted", arguments.uncommitted),
+    ];
+    if let Some((level, _)) = levels.iter().find(|(_, is_given)| *is_given) {
         bail!(
-            "--committed is a setting of the whole share group: dlog group config {} --set share.isolation.level=read_committed",
+            "--{level} is a setting of the whole share group: dlog group config {} --set share.isolation.level=read_{level}",
             shell::quoted(group)
         );
     }
