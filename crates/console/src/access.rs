@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Version, header};
 
 /// The entry of `console.hosts` that stands for all names that no public DNS has.
 const LOCAL_NAMES: &str = "<local>";
@@ -48,6 +48,10 @@ pub(crate) enum Denied {
         "the console does not accept requests through a proxy, and this request contains the header {0}"
     )]
     Proxied(String),
+    #[error(
+        "the console does not accept requests through a proxy, and this request uses HTTP/1.0, as nginx does"
+    )]
+    OldVersion,
     #[error("the Host header is {0:?}, which is not a host name of this console")]
     Host(String),
     #[error("the request comes from the page {0:?}, which is not this console")]
@@ -62,7 +66,7 @@ impl Denied {
             Self::Remote => {
                 "Use a tunnel such as ssh -L 9644:127.0.0.1:9644 HOST, or set console.access=open."
             }
-            Self::Proxied(_) => {
+            Self::Proxied(_) | Self::OldVersion => {
                 "Set console.access=open, and add the proxy's host name to console.hosts."
             }
             Self::Host(_) | Self::Origin(_) => {
@@ -88,10 +92,15 @@ impl Access {
     }
 
     /// Checks a request from an address.
-    pub(crate) fn check(&self, peer: IpAddr, headers: &HeaderMap) -> Result<(), Denied> {
+    pub(crate) fn check(
+        &self,
+        peer: IpAddr,
+        version: Version,
+        headers: &HeaderMap,
+    ) -> Result<(), Denied> {
         match self.reach {
             Reach::Off => return Err(Denied::Off),
-            Reach::Local => check_local(peer, headers)?,
+            Reach::Local => check_local(peer, version, headers)?,
             Reach::Open => {}
         }
         let host = self.check_host(headers)?;
@@ -136,7 +145,7 @@ fn is_local(name: &str) -> bool {
     !name.contains('.') || LOCAL_DOMAINS.iter().any(|end| name.ends_with(end))
 }
 
-fn check_local(peer: IpAddr, headers: &HeaderMap) -> Result<(), Denied> {
+fn check_local(peer: IpAddr, version: Version, headers: &HeaderMap) -> Result<(), Denied> {
     if !peer.to_canonical().is_loopback() {
         return Err(Denied::Remote);
     }
@@ -145,6 +154,8 @@ fn check_local(peer: IpAddr, headers: &HeaderMap) -> Result<(), Denied> {
     };
     match headers.keys().map(|name| name.as_str()).find(is_of_proxy) {
         Some(name) => Err(Denied::Proxied(name.to_owned())),
+        // By default nginx adds no header, but before version 1.29.7 it uses HTTP/1.0, which no browser does.
+        None if version == Version::HTTP_10 => Err(Denied::OldVersion),
         None => Ok(()),
     }
 }
@@ -175,7 +186,7 @@ mod tests {
         for (name, value) in fields {
             headers.insert(*name, value.parse().unwrap());
         }
-        access.check(peer.parse().unwrap(), &headers)
+        access.check(peer.parse().unwrap(), Version::HTTP_11, &headers)
     }
 
     #[test]
@@ -245,7 +256,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert("host", host.parse().unwrap());
             headers.insert("origin", origin.parse().unwrap());
-            let checked = access.check([192, 0, 2, 1].into(), &headers);
+            let checked = access.check([192, 0, 2, 1].into(), Version::HTTP_11, &headers);
             assert_eq!(checked.is_ok(), passes, "{host} {origin}");
         }
         assert!(check(Reach::Open, "::1", &[("host", "kafka")]).is_err());

@@ -95,7 +95,10 @@ async fn with_access(
     request: Request,
     next: Next,
 ) -> Response {
-    let Err(denied) = state.access().check(peer.host, request.headers()) else {
+    let Err(denied) = state
+        .access()
+        .check(peer.host, request.version(), request.headers())
+    else {
         return next.run(request).await;
     };
     let text = format!("{denied}\n{}\nOther paths: /help\n", denied.help());

@@ -362,3 +362,22 @@ fn the_own_port_ignores_the_settings_of_the_console_and_serves_no_pages() {
     );
     own.refused("GET /metrics", NONE, 404);
 }
+
+#[test]
+fn a_local_console_rejects_the_requests_of_an_unconfigured_nginx() {
+    let (_dir, _server, Registry(address, _)) = start();
+    for (path, status) in [
+        ("/", "403"),
+        ("/api/v1/topics", "403"),
+        ("/registry/subjects", "403"),
+        ("/metrics", "200"),
+    ] {
+        let mut stream = TcpStream::connect(address).unwrap();
+        let request =
+            format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert_eq!(&response[9..12], status, "{path}");
+    }
+}

@@ -233,7 +233,9 @@ async fn answer(
 }
 
 fn serving_api(state: &ConsoleState, peer: &Peer, request: &Request) -> Result<Arc<Api>, ApiError> {
-    let access = state.access().check(peer.host, request.headers());
+    let access = state
+        .access()
+        .check(peer.host, request.version(), request.headers());
     access.map_err(|denied| {
         let error = ApiError::new(StatusCode::FORBIDDEN, "no_access", &denied, denied.help());
         let audited = Audited::new(peer.host, request.method(), request.uri());

@@ -177,17 +177,15 @@ async fn answer(
 
 fn check_origin(port: Port, state: &ConsoleState, peer: &Peer, parts: &Parts) -> Result<(), Error> {
     match port {
-        Port::Console | Port::Page => {
-            state
-                .access()
-                .check(peer.host, &parts.headers)
-                .map_err(|denied| {
-                    let help = denied.help();
-                    Code::Forbidden.error(format!(
-                        "{denied}. {help} Applications can use the port of --registry instead."
-                    ))
-                })
-        }
+        Port::Console | Port::Page => state
+            .access()
+            .check(peer.host, parts.version, &parts.headers)
+            .map_err(|denied| {
+                let help = denied.help();
+                Code::Forbidden.error(format!(
+                    "{denied}. {help} Applications can use the port of --registry instead."
+                ))
+            }),
         Port::Registry if parts.headers.contains_key(header::ORIGIN) => Err(Code::Forbidden
             .error("This port serves no web pages, and the request has the header Origin.")),
         Port::Registry if state.registry_checks_host.get().is_some() => {
