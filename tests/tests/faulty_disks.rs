@@ -552,15 +552,19 @@ fn salvage_lets_a_replica_without_a_checkpoint_lead_when_its_peer_never_returns(
     site.launch(&Vec::from_iter((0..3).filter(|it| *it != nodes[1])));
     site.until_status("segments of this replica may be missing");
     site.kill(&nodes[..1]);
-    let salvage = Command::new(binary().unwrap())
-        .args(["log", "salvage", "--skip"])
-        .arg(dir)
-        .output()
-        .unwrap();
-    assert!(salvage.status.success());
-    assert!(
-        String::from_utf8_lossy(&salvage.stderr).contains("missing segments cannot be detected")
-    );
+    let salvage = |flags: &[&str]| {
+        let mut command = Command::new(binary().unwrap());
+        command.args(["log", "salvage", "--skip"]).args(flags);
+        let output = command.arg(&dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let notes = salvage(&[]);
+    assert!(notes.contains("--accept-data-loss"), "{notes}");
+    site.launch(&nodes[..1]);
+    site.until_status("segments of this replica may be missing");
+    site.kill(&nodes[..1]);
+    salvage(&["--accept-data-loss"]);
     site.launch(&nodes[..1]);
     site.assert_serves(RECORDS);
 }

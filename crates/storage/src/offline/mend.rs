@@ -103,7 +103,6 @@ pub fn mend_on(disk: &Arc<dyn Disk>, dir: &Path, behind: Behind, now_ms: i64) ->
     let _lock = lock_log(&**disk, dir)?;
     finish_compaction(&**disk, dir)?;
     let mut surveys = survey::log(disk, dir, behind, |_| {})?;
-    completeness::accept(&**disk, dir)?;
     surveys.retain(|one| !one.losses.is_empty());
     let Some(first) = surveys.first() else {
         return Ok(Mended::default());
@@ -130,6 +129,16 @@ pub fn mend_on(disk: &Arc<dyn Disk>, dir: &Path, behind: Behind, now_ms: i64) ->
         losses: surveys.into_iter().flat_map(|one| one.losses).collect(),
         kept,
     })
+}
+
+/// Lets a replica open although it cannot prove that it has all its segments. It can then lead, and its followers delete the
+/// records that precede its first segment. Without this call, it waits to be copied from an in-sync replica.
+///
+/// # Errors
+/// [`crate::StorageError::Locked`] while the log is open, or an I/O error.
+pub fn accept_incomplete(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let _lock = lock_log(disk, dir)?;
+    completeness::accept(disk, dir)
 }
 
 /// Saves the bytes that will be removed.

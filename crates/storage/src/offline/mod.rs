@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use convert::{ConvertReport, convert, convert_on};
-pub use mend::{Behind, Loss, Mended, losses, mend, mend_on};
+pub use mend::{Behind, Loss, Mended, accept_incomplete, losses, mend, mend_on};
 pub use salvage::{salvage, salvage_files, salvage_on};
 pub use transactions::aborted_transactions;
 pub use view::{JournalReader, LogView};

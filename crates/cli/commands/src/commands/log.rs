@@ -85,7 +85,7 @@ stay committed or aborted, as the segment's .txnindex says; without that file th
 still wait, use `dlog transaction hanging`.";
 
 #[derive(Debug, Args)]
-#[command(after_help = SALVAGE_EXAMPLES)]
+#[command(after_help = SALVAGE_EXAMPLES, group = clap::ArgGroup::new("removal").args(["skip", "cut"]))]
 struct SalvageArgs {
     /// Log directories or a data directory, which must not be in use if you change them. Alternatively, .salvage files,
     /// whose records are printed as JSON
@@ -97,6 +97,10 @@ struct SalvageArgs {
     /// Truncate the log at the first damaged record
     #[arg(long)]
     cut: bool,
+    /// Let a replica lead although its checkpoint or manifest is lost. If it lacks its oldest segments, the other replicas
+    /// delete those records too
+    #[arg(long, requires = "removal")]
+    accept_data_loss: bool,
     /// One JSON object for each log
     #[arg(long)]
     json: bool,

@@ -66,8 +66,8 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
     let bar = progress_bar(&logs)?;
     for log in &logs {
         // The salvage itself reports an I/O error.
-        if may_be_incomplete(&RealDisk, log).unwrap_or(false) {
-            bar.suspend(|| warn_incomplete(log));
+        if !args.accept_data_loss && may_be_incomplete(&RealDisk, log).unwrap_or(false) {
+            bar.suspend(|| note_incomplete(log));
         }
         let mended = if mends {
             offline::mend(log, behind, now_ms())?
@@ -77,6 +77,9 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
                 kept: None,
             }
         };
+        if args.accept_data_loss {
+            offline::accept_incomplete(&RealDisk, log)?;
+        }
         damaged |= !mended.losses.is_empty();
         bar.suspend(|| show(args, log, &mended, mends, out))?;
     }
@@ -106,10 +109,10 @@ pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
     Ok(mends || !damaged)
 }
 
-fn warn_incomplete(log: &Path) {
+fn note_incomplete(log: &Path) {
     connection::note(&format!(
-        "{}: the checkpoint or manifest is lost, so missing segments cannot be detected. After --skip or --cut, this replica may \
-         lead without them. Salvage it only if no other replica can return",
+        "{}: the checkpoint or manifest is lost, so missing segments cannot be detected. If another replica is in sync, this one \
+         stays offline until it is copied from there. If none can return, run this command with --skip --accept-data-loss",
         log.display()
     ));
 }
