@@ -12,7 +12,9 @@ pub(super) type Records = BTreeMap<(i64, i64), Value>;
 
 /// Reads all records of a topic, also those of aborted transactions.
 pub(super) fn read(side: &Operator, topic: &str) -> Result<Records> {
-    let text = side.run(&format!("consume {topic} --from beginning --json"))?;
+    let text = side.run(&format!(
+        "consume {topic} --from beginning --uncommitted --json"
+    ))?;
     let mut records = Records::new();
     for line in text.lines() {
         let record: Value = line.parse()?;
