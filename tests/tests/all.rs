@@ -6,6 +6,7 @@
 
 mod audit;
 mod backups;
+mod batches;
 mod bench;
 mod cli;
 mod cli_failures;
