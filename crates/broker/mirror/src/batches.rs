@@ -280,7 +280,7 @@ mod tests {
         let shifted = |id| {
             let answered =
                 Answered::read(batch(BatchBuilder::new().producer(id, 0, 0), 0, "a"), 0, 0)?;
-            let batch = Batch::from_bytes(answered.to_append()?)?;
+            let batch = Batch::from_bytes(answered.to_append(|_, error| panic!("{error}"))?)?;
             batch.verify_crc()?;
             Ok::<_, Fault>(batch.header().producer_id)
         };
