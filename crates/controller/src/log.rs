@@ -11,6 +11,7 @@
 //! - All pending flushes are reported before the log is truncated or purged. Otherwise Raft would get a failed write, and stop
 //!   for good.
 //! - Before entries are purged, the file `voter` has the new first index. The next open finishes an interrupted purge.
+//! - An open log never ends before the snapshot.
 //! - Readers never see a partly truncated or purged log.
 
 use std::io;
@@ -160,8 +161,16 @@ impl RaftLog {
         verify(&shared.log, dir)?;
         let last = shared.find_last()?;
         *shared.last.lock() = last;
+        let mut durable_end = DurableEnd::open(disk, dir, last)?;
+        // A crash can separate the installation of a snapshot from its purge. Raft would repeat the purge only if the last entry
+        // is older than the snapshot, but an uncommitted entry can have a later term at a lower index.
+        if let Some(snapshot) = snapshot.filter(|it| last.is_none_or(|last| last.index < it.index))
+        {
+            durable_end.lower(Some(snapshot))?;
+            shared.purge(snapshot)?;
+        }
         Ok(Self {
-            durable_end: Arc::new(DurableEnd::open(disk, dir, last)?.into()),
+            durable_end: Arc::new(durable_end.into()),
             committed: IdFile::open(disk, dir.join("committed"))?,
             candidacy: Arc::new(Candidacy::new(env.threads.clone(), known.vote())),
             shared: Arc::new(shared),
@@ -399,7 +408,7 @@ impl Shared {
         self.replace_voter(known.with_purged(last))?;
         self.purge_before(last.index + 1)?;
         let mut newest = self.last.lock();
-        *newest = (*newest).max(Some(last));
+        *newest = newest.filter(|it| it.index > last.index).or(Some(last));
         Ok(())
     }
 

@@ -70,6 +70,9 @@ pub(super) fn membership() -> Entry {
     with(id(0, 0), EntryPayload::Membership(membership.unwrap()))
 }
 
+/// The step that installs a snapshot beyond the end of the log. The next one purges the log.
+const INSTALL_STEP: usize = 13;
+
 /// Executes one in a sequence of Raft's calls. Returns false if there is no such step.
 async fn step(at: usize, log: &mut RaftLog, states: &mut StateMachine) -> io::Result<bool> {
     match at {
@@ -98,7 +101,7 @@ async fn step(at: usize, log: &mut RaftLog, states: &mut StateMachine) -> io::Re
         10 => log.truncate_after(Some(id(2, 6))).await?,
         11 => log.purge(id(2, 6)).await?,
         12 => append(log, (7..9).map(|i| entry(3, i))).await?.await?,
-        13 => {
+        INSTALL_STEP => {
             // A snapshot from a leader that is far ahead.
             let mut image = (*states.state().image).clone();
             let EntryPayload::Normal(change) = entry(3, 20).payload else {
@@ -185,8 +188,10 @@ async fn power_may_fail_at_every_change_of_the_disk() {
             );
             let (mut log, mut states) = open(&after).unwrap_or_else(|e| panic!("{what}: {e}"));
             let kept = Kept::look(&mut log, &mut states).await.unwrap();
-            let before = &expected[answered];
-            let next = expected.get(answered + 1).unwrap_or(before);
+            // An open purges the entries that an installed snapshot has replaced.
+            let reopened = |at: usize| expected.get(at + usize::from(at == INSTALL_STEP + 1));
+            let before = reopened(answered).unwrap();
+            let next = reopened(answered + 1).unwrap_or(before);
             assert!(
                 kept.is_between(before, next),
                 "{what}:\n{kept:#?}\nis neither\n{before:#?}\nnor\n{next:#?}"
@@ -208,6 +213,32 @@ async fn power_may_fail_at_every_change_of_the_disk() {
             assert!(fails_after > 100, "there were {fails_after} changes");
             return;
         }
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_ends_before_the_snapshot_is_purged_whatever_its_last_term() {
+    for (term, is_purged_before_crash) in [(2, false), (4, false), (4, true)] {
+        let disk = SimDisk::new();
+        let (mut log, mut states) = open(&disk).unwrap();
+        let flushed = append(&mut log, [membership(), entry(term, 1)]).await;
+        flushed.unwrap().await.unwrap();
+        step(INSTALL_STEP, &mut log, &mut states).await.unwrap();
+        let end = Some(id(3, 20));
+        if is_purged_before_crash {
+            log.purge(id(3, 20)).await.unwrap();
+            assert_eq!(log.get_log_state().await.unwrap().last_log_id, end);
+        }
+        let mut disk = disk.power_loss(0);
+        for _ in 0..2 {
+            let (mut log, _) = open(&disk).unwrap();
+            let state = log.get_log_state().await.unwrap();
+            assert_eq!((state.last_purged_log_id, state.last_log_id), (end, end));
+            disk = disk.power_loss(0);
+        }
+        let (mut log, _) = open(&disk).unwrap();
+        let flushed = append(&mut log, [entry(5, 21)]).await;
+        flushed.unwrap().await.unwrap();
     }
 }
 
