@@ -144,6 +144,73 @@ fn a_backup_from_before_the_first_metadata_entry_is_noticed() {
     cluster.stop().unwrap();
 }
 
+/// Such a backup names the identity under which the node has voted since, and none of those votes.
+#[test]
+fn a_backup_from_the_start_of_a_rejoin_does_not_regain_the_vote_of_that_rejoin() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), NODES, &[]).unwrap();
+    wait_for("a topic", || cluster.create_topic(SHARED, 3).ok()).unwrap();
+    cluster.until_whole().unwrap();
+    let node = (cluster.controller().unwrap().unwrap() + 1) % NODES;
+    let identity_file = cluster.data_dir(node).join("meta.properties");
+    let identity = || std::fs::read_to_string(&identity_file).unwrap();
+    let backup = back_up(&mut cluster, node, dir.path());
+    let rejoining = dir.path().join("rejoining");
+    copy(&backup, &rejoining);
+    let restart = |cluster: &mut Cluster, backup: Option<&Path>| {
+        cluster.kill(node).unwrap();
+        backup.inspect(|it| restore(cluster, node, it));
+        cluster.launch(node).unwrap();
+        cluster.until_whole().unwrap();
+    };
+    restart(&mut cluster, None);
+    restart(&mut cluster, Some(&backup));
+    let has_voted = identity();
+    produce(&cluster, SHARED, 100);
+
+    // The directory as it was while the node waited to be admitted.
+    std::fs::write(rejoining.join("rejoin.properties"), &has_voted).unwrap();
+    restart(&mut cluster, Some(&rejoining));
+    assert_ne!(identity(), has_voted);
+    assert_eq!(consumed(&cluster, SHARED), 100);
+    cluster.stop().unwrap();
+}
+
+/// No other node can prove that this backup is outdated. It looks like a crash, so the logs are compared.
+#[test]
+fn a_backup_from_just_before_a_failure_of_all_nodes_loses_no_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), NODES, &[]).unwrap();
+    let topics = ["quorum", "all"];
+    for topic in topics {
+        let create = format!(
+            "topic create {topic} --if-not-exists --partitions 1 --replicas 3 --config dlog.commit={topic}"
+        );
+        wait_for("a topic", || cluster.operator().run(&create).ok()).unwrap();
+        let first = cluster.id(0).unwrap();
+        let mut order = cluster.partitions(topic).unwrap()[0].replicas.clone();
+        order.sort_by_key(|it| *it != first);
+        let order = Vec::from_iter(order.iter().map(i32::to_string)).join(",");
+        let prefer = format!("topic move {topic}:0 --to {order}");
+        cluster.operator().run(&prefer).unwrap();
+        wait_for("the leader", || {
+            cluster.operator().run("cluster elect").ok()?;
+            (cluster.partitions(topic).ok()?[0].leader == first).then_some(())
+        })
+        .unwrap();
+        produce(&cluster, topic, 10);
+    }
+    let backup = back_up(&mut cluster, 0, dir.path());
+    topics.iter().for_each(|it| produce(&cluster, it, 100));
+    (0..NODES).for_each(|it| cluster.pause(it).unwrap());
+    (0..NODES).for_each(|it| cluster.kill(it).unwrap());
+    restore(&cluster, 0, &backup);
+    (0..NODES).for_each(|it| cluster.launch(it).unwrap());
+    cluster.until_whole().unwrap();
+    assert_eq!(topics.map(|it| consumed(&cluster, it)), [110; 2]);
+    cluster.stop().unwrap();
+}
+
 /// The copy is of the run in which the node died. Only that node could know that it wrote more after the copy, because the next
 /// controller never had contact with it.
 #[test]

@@ -5,7 +5,8 @@
 //! node with an empty folder does. It has no vote until it has caught up. When it registers, it leaves each ISR that
 //! has another member, and then copies the records that its logs lack from the leaders.
 //!
-//! Each step finds the result of the previous one, whenever the process ends:
+//! A process that ends before step 3 is complete leaves a directory that cannot be told from a backup of that time. The next one
+//! therefore starts again with another id:
 //! 1. The file [`REJOIN_FILE`] names the new directory id. From here on the old votes are not used.
 //! 2. A controller admits the new id, and removes the old one.
 //! 3. The old metadata are moved aside. They may be the newest that are left, so they stay until a majority has
@@ -247,7 +248,11 @@ impl Returning<'_> {
             save_newer: &newer_note(self.folder),
         };
         let next = match (self.history.new_identity.clone(), &self.history.damage) {
-            (Some(next), _) if next != *identity => next,
+            // An earlier process has begun to rejoin. If this directory is a backup, that identity may have voted since.
+            (Some(next), _) if next != *identity => {
+                let reason = self.history.rejoin_reason(self.folder).await?;
+                self.begin(identity, reason).await?
+            }
             (earlier, Some(damage)) => {
                 // Nothing is written before that, so the next start can use the metadata if the fault was temporary.
                 starting.until_controller(damage).await;
