@@ -3,6 +3,7 @@
 //! Each fault stays until the test's conditions hold. `cargo xtask failover` measures the times.
 
 mod clients;
+mod lookups;
 mod site;
 
 use std::time::Duration;

@@ -134,6 +134,15 @@ impl TopicInfo {
             .collect())
     }
 
+    /// Whether this is a later state of the same topic as `other`, with more partitions or a later leader epoch.
+    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+        let is_newer = |own: &PartitionInfo| {
+            let known = other.partition(own.index);
+            known.is_none_or(|it| it.leader_epoch < own.leader_epoch)
+        };
+        self.id == other.id && self.partitions.iter().any(is_newer)
+    }
+
     /// Whether some partition has a leader.
     fn is_led(&self) -> bool {
         let mut partitions = self.partitions.iter();
@@ -522,6 +531,31 @@ impl Client {
         })
     }
 
+    /// Asks all brokers for a topic, and caches the first metadata that is newer than `known`. A broker that is cut off from its
+    /// peers keeps reporting outdated leaders.
+    pub(crate) async fn find_newer(&self, known: &TopicInfo) {
+        let mut addresses: Vec<_> = {
+            let cache = self.shared.cache.lock();
+            let address = |(id, at): (&i32, &String)| self.own_address(*id).unwrap_or(at.clone());
+            cache.brokers.iter().map(address).collect()
+        };
+        // The order of a hash map would make the simulation nondeterministic.
+        addresses.sort();
+        let request = &metadata_of(&known.name, false);
+        let mut responses = FuturesUnordered::new();
+        for address in &addresses {
+            responses.push(async move { self.open(address).await?.call(request, 12).await });
+        }
+        let deadline = Instant::now() + NEXT_BROKER_DELAY;
+        while let Ok(Some(response)) = tokio::time::timeout_at(deadline, responses.next()).await {
+            let Ok(response) = response else { continue };
+            let mut topics = response.topics.iter().filter_map(|it| info(it, "").ok());
+            if topics.any(|it| it.is_newer_than(known)) {
+                return self.remember(&response);
+            }
+        }
+    }
+
     /// As [`Client::await_topic_within`], for at most [`Client::timeout`].
     ///
     /// # Errors
@@ -645,29 +679,32 @@ impl Client {
             if let Some(pause) = Pause::announced(Quota::RequestTime, answer.throttle_time_ms) {
                 self.record_pause(pause);
             }
-            let mut cache = self.shared.cache.lock();
-            // Every answer lists all brokers. An empty list would leave no broker to connect to, so the old list
-            // is kept.
-            if !answer.brokers.is_empty() {
-                let brokers = answer.brokers.iter();
-                cache.brokers = brokers
-                    .map(|broker| (broker.node_id.0, address(&broker.host, broker.port)))
-                    .collect();
-            }
-            for topic in &answer.topics {
-                match (info(topic, ""), &topic.name) {
-                    (Ok(info), _) => {
-                        cache.topics.insert(info.name.clone(), Arc::new(info));
-                    }
-                    (Err(_), Some(name)) => {
-                        cache.topics.remove(name.as_str());
-                    }
-                    (Err(_), None) => {}
-                }
-            }
-            drop(cache);
+            self.remember(&answer);
             Ok(answer)
         })
+    }
+
+    fn remember(&self, answer: &MetadataResponse) {
+        let mut cache = self.shared.cache.lock();
+        // Every answer lists all brokers. An empty list would leave no broker to connect to, so the old list
+        // is kept.
+        if !answer.brokers.is_empty() {
+            let brokers = answer.brokers.iter();
+            cache.brokers = brokers
+                .map(|broker| (broker.node_id.0, address(&broker.host, broker.port)))
+                .collect();
+        }
+        for topic in &answer.topics {
+            match (info(topic, ""), &topic.name) {
+                (Ok(info), _) => {
+                    cache.topics.insert(info.name.clone(), Arc::new(info));
+                }
+                (Err(_), Some(name)) => {
+                    cache.topics.remove(name.as_str());
+                }
+                (Err(_), None) => {}
+            }
+        }
     }
 
     /// A connection to the leader of a partition.

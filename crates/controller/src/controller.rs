@@ -270,6 +270,11 @@ impl Controller {
         self.published.state()
     }
 
+    /// The index of the last entry in any image that this process has used so far.
+    pub fn newest_visible_entry(&self) -> u64 {
+        self.published.newest_visible_entry()
+    }
+
     /// Follows the metadata. A slow receiver gets the newest state, and may miss states in between.
     pub fn watch(&self) -> watch::Receiver<Arc<MetadataState>> {
         self.published.watch()

@@ -133,6 +133,12 @@ impl Published {
         self.states.send_replace(Arc::new(state));
     }
 
+    /// The index of the last entry that any reader can have seen. The image is published a moment before its state.
+    pub(crate) fn newest_visible_entry(&self) -> u64 {
+        let _publishing = self.touched.lock();
+        self.state().last_applied.map_or(0, |last| last.index)
+    }
+
     /// Sets the observer of all later entries. Only the first call has an effect.
     pub(crate) fn observe(&self, observer: Observer) {
         drop(self.observer.set(observer));

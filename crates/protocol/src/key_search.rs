@@ -85,6 +85,8 @@ pub struct SearchProgress {
     pub unindexed_bytes: Option<i64>,
     /// The offsets of the returned records that belong to aborted transactions.
     pub aborted: Vec<i64>,
+    /// The number of partitions of the topic. The client's metadata may lack new ones. `None` from 0.4.0.
+    pub partition_count: Option<i32>,
 }
 
 impl SearchProgress {
@@ -102,6 +104,9 @@ impl SearchProgress {
         fields.i64(self.log_bytes);
         fields.i64(self.unindexed_bytes.unwrap_or(-1));
         write_offsets(&mut fields, &self.aborted);
+        if let Some(count) = self.partition_count {
+            fields.i32(count);
+        }
         fields.finish()
     }
 
@@ -119,6 +124,9 @@ impl SearchProgress {
             log_bytes: fields.i64("LogBytes")?,
             unindexed_bytes: Some(fields.i64("UnindexedBytes")?).filter(|it| *it >= 0),
             aborted: read_offsets(&mut fields)?,
+            partition_count: (!fields.rest().is_empty())
+                .then(|| fields.i32("PartitionCount"))
+                .transpose()?,
         })
     }
 }

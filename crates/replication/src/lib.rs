@@ -6,6 +6,7 @@
 //! | controller | the leader after a crash, when a disk may have lost records | [`election`] |
 //! | broker | whether it leads or follows, according to the metadata | [`ReplicaRole::of`] |
 //! | leader | the high watermark, and the next ISR change to propose | [`Leadership`] |
+//! | leader | the followers that must confirm its epoch for a read | [`Witnesses`] |
 //! | controller and leader | the preference for nodes that work well | [`Rank`] |
 //! | follower | the offset where its log diverges from the leader's | [`truncation_offset`] |
 //! | each node | the ISR that clients and operators see | [`ReportedIsr`] |
@@ -39,7 +40,7 @@ mod rank;
 mod reported;
 
 pub use follower::truncation_offset;
-pub use leader::{IsrChange, Leadership};
+pub use leader::{IsrChange, Leadership, Witnesses};
 pub use partition::{IsrRefusal, PartitionState, ReplicaRole};
 pub use rank::Rank;
 pub use reported::ReportedIsr;

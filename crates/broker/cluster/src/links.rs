@@ -36,6 +36,8 @@ pub enum Purpose {
     Search,
     /// How far followers have copied their partitions.
     Reports,
+    /// Confirmations of leader epochs, for which reads wait.
+    Confirmations,
     /// Requests about mirrors, which wait for disks and for their sources.
     Mirrors,
     /// Data for metrics and operators.

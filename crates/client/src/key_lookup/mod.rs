@@ -37,6 +37,9 @@ const MIN_SEARCH_RECORDS: usize = 16;
 /// The pause before a partition is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// A larger partition count in a response is not believed.
+const MAX_PARTITIONS: i32 = 1 << 20;
+
 const UNSUPPORTED: &str = "its leader does not support key lookups, which need dlog 0.4.0 or later";
 
 /// The records that a lookup returns.
@@ -146,6 +149,8 @@ pub struct KeyLookup {
     topic_id: Uuid,
     query: KeyQuery,
     merge: Merge,
+    /// The number of partitions, while the lookup is to include further ones: it covers all, and has delivered nothing.
+    partition_count: Option<i32>,
     is_finished: bool,
     has_met_failure: bool,
     has_open_transaction: bool,
@@ -157,7 +162,7 @@ pub struct KeyLookup {
 }
 
 impl KeyLookup {
-    /// A lookup in these partitions, or in all if none is named. The metadata should be fresh, or new partitions are missed.
+    /// A lookup in these partitions, or in all if none is named. Leaders report the partitions that the metadata lacks.
     ///
     /// # Errors
     /// If a partition does not exist.
@@ -176,6 +181,9 @@ impl KeyLookup {
                 latest: None,
             },
             query,
+            partition_count: i32::try_from(topic.partitions.len())
+                .ok()
+                .filter(|_| partitions.is_empty()),
             is_finished: false,
             has_met_failure: false,
             has_open_transaction: false,
@@ -193,6 +201,7 @@ impl KeyLookup {
         if cursor.is_empty() {
             return Ok(());
         }
+        self.partition_count = None;
         let merge = cursor::decode(cursor, self.checksum(), self.merge.is_newest_first);
         let is_valid = |merge: &Merge| {
             merge
@@ -284,6 +293,7 @@ impl KeyLookup {
             match self.merge.next() {
                 Next::Finished => self.is_finished = true,
                 Next::Record(partition, batch) => {
+                    self.partition_count = None;
                     page_bytes += batch.bytes().len();
                     let found = self.found(partition, batch)?;
                     self.merge.note_delivered(Delivered {
@@ -360,6 +370,7 @@ impl KeyLookup {
                     self.sizes
                         .insert(*index, (progress.log_bytes, progress.unindexed_bytes));
                     self.read_bytes += progress.read_bytes.unsigned_abs();
+                    self.include_partitions(progress.partition_count.unwrap_or(0));
                     self.failing_since.remove(index);
                     self.has_open_transaction |= searched.last_stable < searched.high_watermark;
                     self.merge.take(*index, searched);
@@ -389,11 +400,28 @@ impl KeyLookup {
         Ok(has_response)
     }
 
+    /// Extends a lookup in all partitions to this number of them.
+    fn include_partitions(&mut self, count: i32) {
+        if let Some(known) = &mut self.partition_count
+            && (*known..=MAX_PARTITIONS).contains(&count)
+        {
+            let added = std::mem::replace(known, count)..count;
+            self.merge.partitions.extend(added.map(Partition::new));
+        }
+    }
+
     /// Learns the current leaders. Fails only if the topic no longer exists.
     async fn refresh(&self, client: &Client) -> Result<()> {
         let code = ResponseError::UnknownTopicOrPartition;
+        let before = client.topic(&self.topic).await;
         let is_deleted = match client.refresh(&self.topic, false).await {
-            Ok(topic) => topic.id != self.topic_id,
+            Ok(topic) if topic.id != self.topic_id => true,
+            Ok(topic) => {
+                if !before.is_ok_and(|it| topic.is_newer_than(&it)) {
+                    client.find_newer(&topic).await;
+                }
+                false
+            }
             Err(error) => error.response_error() == Some(code),
         };
         let code = if is_deleted { code.code() } else { 0 };

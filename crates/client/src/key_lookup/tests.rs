@@ -33,6 +33,7 @@ fn search(log: &Log, asked: &Range<i64>, is_newest_first: bool, steps: u64) -> S
             log_bytes: 0,
             unindexed_bytes: None,
             aborted: Vec::new(),
+            partition_count: None,
         },
         log_start: 0,
         last_stable: log.len() as i64,

@@ -11,12 +11,14 @@
 
 mod pacing;
 mod quorum;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, PartitionState, Rank};
+pub use witnesses::Witnesses;
 
 /// The last report of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -158,6 +158,11 @@ impl Leadership {
         }
     }
 
+    pub(super) fn commits_by_quorum(&self) -> bool {
+        let state = self.quorum.as_ref();
+        state.is_some_and(|it| it.rule == CommitRule::Quorum)
+    }
+
     /// The offset that a quorum has committed. `None` if the commit needs all members.
     pub(super) fn committed_by_quorum(&self) -> Option<i64> {
         let state = self.quorum.as_ref();

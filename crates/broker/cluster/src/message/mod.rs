@@ -92,6 +92,8 @@ pub enum PeerRequest {
     ReadIndex,
     /// Answer when the asked node has applied this entry of the metadata.
     AwaitEntry(u64),
+    /// Return the last metadata entry that the asked node has applied, so that a leader can confirm its epochs.
+    AppliedEntry,
     /// Report the progress of a follower to its leader.
     Report(Report),
     /// Announce the lagging followers of a leader.
@@ -223,6 +225,13 @@ pub enum PeerAnswer {
     },
     /// The answer to `ReadIndex`. A node that has the metadata up to this entry has all earlier changes.
     ReadIndex(u64),
+    /// The response to `AppliedEntry`, from a node that serves.
+    AppliedEntry {
+        /// The responding node.
+        node: i32,
+        /// Neither this process nor an earlier one of the node has acted on a later entry.
+        index: u64,
+    },
     /// The answer to `Read`.
     Read(Read),
     /// The answer to `Clients`.

@@ -1,7 +1,8 @@
 //! Searches the partitions of one request for a key, within limits of time and bytes.
 //!
 //! *A search covers only offsets that were readable when the request arrived, and its result counts only if this node has led the
-//! partition in one epoch throughout.*
+//! partition in one epoch throughout.* Other nodes confirm that epoch while the search runs, so the result includes every record that
+//! any leader had committed by then.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,9 +13,11 @@ use dlog_broker_node::partitions::{HostedTopic, Partition, ServedBy, Waiting};
 use dlog_broker_uploads::{ReadRequest, RecordRead, Remote, read_records};
 pub use dlog_key_index::{Match, Query};
 use dlog_key_index::{Search, Source, Step};
+use dlog_metadata::MetadataImage;
 use dlog_metadata::configs::topic::has_key_index;
 use dlog_protocol::key_search::SearchProgress;
 use dlog_storage::{Committed, Log, ReadLimit, StorageError};
+use futures_util::future::join;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
@@ -193,13 +196,15 @@ impl PartitionSearch {
     ///
     /// # Errors
     /// If the records cannot be read, or this node no longer leads the partition.
-    pub fn finish(self) -> Result<Searched, ResponseError> {
+    pub fn finish(self, image: &MetadataImage) -> Result<Searched, ResponseError> {
         if let (Some(Err(error)), false) = (self.last_step, self.has_progressed()) {
             return Err(error);
         }
         let log = self.partition.log()?;
         let aborted = self.search.matches.iter().filter(|it| it.is_aborted);
+        let topic = image.topic_by_id(self.topic.id);
         let progress = SearchProgress {
+            partition_count: topic.and_then(|it| it.partitions.len().try_into().ok()),
             rest: self.search.rest(),
             reached_ms: self.search.reached_ms,
             compacted_before: log.holes_before(),
@@ -222,8 +227,27 @@ impl PartitionSearch {
     }
 }
 
-/// Runs the searches of a request. Returns them with the time that they took on a thread.
+/// Runs the searches of a request, and fails those whose leader epoch is not confirmed. Returns them with the time that they took
+/// on a thread.
 pub async fn run(
+    state: &Arc<HostState>,
+    searches: Searches,
+    budget: Budget,
+) -> (Searches, Duration) {
+    let begun = searches.iter().flatten();
+    let claims = Vec::from_iter(begun.map(|it| it.partition.claim(it.leader_epoch)));
+    let confirming = state.replication.confirm(&claims);
+    let (confirmed, (mut searches, thread_time)) =
+        join(confirming, search_all(state, searches, budget)).await;
+    for (search, is_confirmed) in searches.iter_mut().filter(|it| it.is_ok()).zip(confirmed) {
+        if !is_confirmed {
+            *search = Err(ResponseError::NotLeaderOrFollower);
+        }
+    }
+    (searches, thread_time)
+}
+
+async fn search_all(
     state: &Arc<HostState>,
     mut searches: Searches,
     mut budget: Budget,

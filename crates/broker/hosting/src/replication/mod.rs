@@ -12,6 +12,7 @@
 //!   and `copy` applies them to the logs.
 //! * `upstream`: the tasks for one leader.
 //! * `isr`: changes of in-sync replicas that brokers request from the controller.
+//! * `confirmation`: confirms for a read that this node still leads.
 //! * `verification`: reports the followers that have caught up after a crash.
 //! * `lagging`: announces the followers that lag and must stay in the ISR.
 //! * `own_flush`: checks a partition again after the flush for which a change waits.
@@ -27,6 +28,7 @@
 
 mod burst;
 mod compacted;
+mod confirmation;
 mod copy;
 mod fetcher;
 mod follower_space;
@@ -82,6 +84,7 @@ pub struct Replication {
     /// Partitions to check again as soon as the state or rank of a broker changes.
     awaiting_brokers: Mutex<BTreeSet<PartitionKey>>,
     awaiting_flush: own_flush::AwaitingFlush,
+    confirmations: confirmation::Confirmations,
     /// Throttles for replicas that are not in sync: bytes that this node sent to them, and bytes that it copied as one.
     sent: Mutex<Throttle>,
     copied: Mutex<Throttle>,
@@ -111,6 +114,7 @@ impl Replication {
             sessions: Mutex::default(),
             awaiting_brokers: Mutex::default(),
             awaiting_flush: own_flush::AwaitingFlush::default(),
+            confirmations: confirmation::Confirmations::default(),
             sent: Mutex::default(),
             copied: Mutex::default(),
             rebalanced: Mutex::default(),

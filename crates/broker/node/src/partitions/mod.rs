@@ -11,6 +11,7 @@
 //! * `work_list`: the partitions that retention and compaction have to visit.
 
 pub mod case;
+mod claim;
 mod deposed;
 pub mod directories;
 mod faults;
@@ -31,6 +32,7 @@ mod waiting;
 mod work_list;
 
 pub use crate::tiering::Tiering;
+pub use claim::EpochClaim;
 pub use directories::folder_name;
 pub use flushed::FlushedPartitions;
 pub use followers::Commits;

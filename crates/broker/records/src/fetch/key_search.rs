@@ -42,7 +42,8 @@ pub(super) fn handle<'a>(
         };
         let (searches, thread_time) = search::run(&ctx.state.host, searches, budget).await;
         ctx.connection.meter.time.add(thread_time);
-        let results: Vec<_> = searches.into_iter().map(|it| it?.finish()).collect();
+        let image = ctx.state.image();
+        let results: Vec<_> = searches.into_iter().map(|it| it?.finish(&image)).collect();
         let mut read_bytes = 0;
         for searched in results.iter().flatten() {
             let sent_bytes: usize = searched.matches.iter().map(|it| it.batch.len()).sum();

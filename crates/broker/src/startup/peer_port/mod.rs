@@ -263,6 +263,14 @@ impl PeerPort {
             }
             (PeerRequest::ReadIndex, Some(cluster)) => cluster.read_index().await,
             (PeerRequest::AwaitEntry(index), Some(cluster)) => cluster.await_entry(index).await,
+            (PeerRequest::AppliedEntry, Some(cluster)) => match self.state.get() {
+                Some(_) => PeerAnswer::AppliedEntry {
+                    node: cluster.identity.node_id,
+                    index: cluster.controller.newest_visible_entry(),
+                },
+                // Until it has registered, a node may have older metadata than before its restart.
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::Report(report), Some(_)) => {
                 let Err(error) = self.apply_json_report(&report, connection.number) else {
                     return PeerAnswer::Ack;
