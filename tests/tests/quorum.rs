@@ -124,6 +124,65 @@ fn a_trailing_member_does_not_replace_a_leader_that_has_more_records() {
 }
 
 #[test]
+fn an_unclean_election_chooses_the_member_that_has_all_records() {
+    let settings = [&NO_EVICTION[..], &[("dlog.election.wait.ms", "600000")]].concat();
+    let mut site = Site::start(3, &settings);
+    // The trailing member is the first one that runs in the list of replicas.
+    let places = site.cluster.places().unwrap();
+    let replicas = site.cluster.partitions(TOPIC).unwrap()[0].replicas.clone();
+    let order = Vec::from_iter([0, 2, 1].map(|at| {
+        let id = replicas.iter().find(|it| places[it] == site.nodes[at]);
+        id.unwrap().to_string()
+    }));
+    let reorder = format!("topic move {TOPIC}:0 --to {}", order.join(","));
+    site.cluster.operator().run(&reorder).unwrap();
+    site.let_follower_trail();
+    let nodes = site.nodes.clone();
+    for node in nodes.iter().rev() {
+        site.cluster.pause(*node).unwrap();
+    }
+    nodes.iter().for_each(|it| site.cluster.kill(*it).unwrap());
+    for node in &nodes[1..] {
+        site.cluster.launch(*node).unwrap();
+    }
+    site.until_status(nodes[2], "a majority of the in-sync replicas is enough");
+    let elect = format!("cluster elect --unclean {TOPIC}");
+    let report = site.at(nodes[2]).run(&elect).unwrap();
+    assert!(report.starts_with("1 partition"), "{report}");
+    site.assert_serves(nodes[2], &[0, 1, 2, 3]);
+}
+
+#[test]
+fn a_key_lookup_needs_a_follower_or_the_controller_but_no_particular_follower() {
+    let mut site = Site::start(3, &NO_EVICTION);
+    let [leader, second, last] = site.nodes[..] else {
+        unreachable!("there are three nodes")
+    };
+    // The key does not exist, so a complete lookup exits with 3.
+    let get = format!("get {TOPIC} k --timeout 2s");
+    let exit_code = |site: &Site| {
+        site.at(leader)
+            .command(&get)
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
+    for rule in ["quorum", "all"] {
+        let alter = format!("topic alter {TOPIC} --config dlog.commit={rule}");
+        site.at(leader).run(&alter).unwrap();
+        retry("a write", || site.at(leader).produce(TOPIC, "1")).unwrap();
+        site.cluster.pause(last).unwrap();
+        wait_for("a lookup", || (exit_code(&site) == Some(3)).then_some(())).unwrap();
+        site.cluster.resume(last).unwrap();
+    }
+    for node in [second, last] {
+        site.cluster.pause(node).unwrap();
+    }
+    assert_eq!(exit_code(&site), Some(1));
+}
+
+#[test]
 fn status_explains_that_a_partition_lacks_a_majority() {
     let mut site = Site::start(5, &[]);
     let (cluster, first) = (&site.cluster, site.nodes[0]);

@@ -114,6 +114,10 @@ impl Vote {
         other.failing_high_watermark.is_none() && committed.is_some_and(|it| it <= other.end)
     }
 
+    fn yields_to_any(&self, votes: &[(NodeId, &Self)]) -> bool {
+        votes.iter().any(|(_, other)| self.yields_to(other))
+    }
+
     /// Whether this log is longer than `other`, and is not known to diverge from it.
     fn extends(&self, other: &Self) -> bool {
         let at_its_end = self.epochs.iter().rfind(|(_, start)| *start < other.end);
@@ -169,18 +173,13 @@ pub fn tally<'a>(
             Ballot::Missing | Ballot::Abstained => {}
         }
     }
-    let (failing, candidates): (Vec<_>, Vec<_>) = members
-        .iter()
-        .partition(|(_, vote)| members.iter().any(|(_, other)| vote.yields_to(other)));
-    let (mut leader, longest) = most_complete(&candidates)?;
+    let (mut leader, longest) = most_complete_readable(&members)?;
     let has_sound_voter = (rules.is_flushed && members.len() >= 2)
         || members.iter().any(|(node, _)| is_verified(*node));
     if has_sound_voter {
         missing.clear();
     } else if missing.is_empty() || rules.has_timed_out {
-        // A newer epoch proves nothing outside the ISR: a later leader may have committed older records at the same offsets.
-        others.retain(|(_, vote)| vote.extends(longest) && !vote.yields_to(longest));
-        leader = most_complete(&others).map_or(leader, |(node, _)| node);
+        leader = extension_of(longest, &others).unwrap_or(leader);
         missing.extend(
             now.isr
                 .iter()
@@ -189,10 +188,29 @@ pub fn tally<'a>(
     } else {
         return None;
     }
-    missing.extend(failing.iter().map(|(node, _)| *node));
+    let failing = members.iter().filter(|(_, it)| it.yields_to_any(&members));
+    missing.extend(failing.map(|(node, _)| *node));
     let mut state = now.next().led_by(Some(leader));
     state.isr.insert(leader);
     Some(Elected { state, missing })
+}
+
+/// As [`most_complete`], but a replica that cannot read its log wins only if no other has its committed records.
+pub(crate) fn most_complete_readable<'a>(
+    votes: &[(NodeId, &'a Vote)],
+) -> Option<(NodeId, &'a Vote)> {
+    let candidates = votes.iter().filter(|(_, it)| !it.yields_to_any(votes));
+    most_complete(&Vec::from_iter(candidates.copied()))
+}
+
+/// The most complete of the replicas outside the ISR whose logs extend that of a member.
+///
+/// A newer epoch proves nothing outside the ISR: a later leader may have committed older records at the same offsets.
+pub(crate) fn extension_of(member: &Vote, others: &[(NodeId, &Vote)]) -> Option<NodeId> {
+    let longer = others
+        .iter()
+        .filter(|(_, it)| it.extends(member) && !it.yields_to(member));
+    most_complete(&Vec::from_iter(longer.copied())).map(|(node, _)| node)
 }
 
 /// The first of the votes with the greatest last epoch and end.

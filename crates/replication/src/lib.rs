@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | controller | the leader and the ISR (the in-sync replicas) | [`PartitionState`] |
 //! | controller | the leader after a crash, when a disk may have lost records | [`election`] |
+//! | controller | the leader in an election that may lose records | [`unclean`] |
 //! | broker | whether it leads or follows, according to the metadata | [`ReplicaRole::of`] |
 //! | leader | the high watermark, and the next ISR change to propose | [`Leadership`] |
 //! | leader | the followers that must confirm its epoch for a read | [`Witnesses`] |
@@ -38,6 +39,7 @@ mod partition;
 pub mod quorum;
 mod rank;
 mod reported;
+pub mod unclean;
 
 pub use follower::truncation_offset;
 pub use leader::{IsrChange, Leadership, Witnesses};

@@ -346,6 +346,11 @@ impl Command {
         matches!(self, Self::Register(registration) if registration.lost == LostData::RolledBack)
     }
 
+    /// Whether the command elects leaders that may lack acknowledged records.
+    pub(crate) fn is_unclean_election(&self) -> bool {
+        matches!(self, Self::Elect { election, .. } if *election != Election::Preferred)
+    }
+
     /// Prepares another attempt, while an earlier one may still be carried out.
     pub(crate) fn repeat(&mut self, random: &Random) {
         if let Self::CreateTopic { ids, .. } = self {
@@ -738,14 +743,25 @@ mod tests {
         image: &mut MetadataImage,
         command: &Command,
     ) -> Result<Answer, TopicError> {
+        carry_out_by(image, command, |it| it.silent.extend(silent))
+    }
+
+    /// Carries out a command after `inform` has told the planner what the controller has learned from other nodes.
+    pub(super) fn carry_out_by(
+        image: &mut MetadataImage,
+        command: &Command,
+        inform: impl FnOnce(&mut Planner<'_>),
+    ) -> Result<Answer, TopicError> {
         let settings = Settings::new(image, 1, Default::default(), []);
-        let planner = Planner {
+        let mut planner = Planner {
             image,
             node_id: 1,
             settings: settings.now(),
-            silent: silent.iter().copied().collect(),
+            silent: Default::default(),
             disks: Default::default(),
+            poll: Default::default(),
         };
+        inform(&mut planner);
         let (records, answer) = command.plan(&planner)?;
         apply(image, records);
         Ok(answer)

@@ -240,6 +240,7 @@ mod tests {
                 settings: settings.now(),
                 silent: BTreeSet::new(),
                 disks: Default::default(),
+                poll: Default::default(),
             };
             let (records, _) = change(&planner, 1, &proposal);
             apply(&mut image, records);

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | Turning commands into metadata records | `command`, `plan`, `isr`, `moves`, `restore`, `tiering_commands`, `mirror_commands` |
 //! | Reaching the controller | `forwarding`, `read_index`, `waiting`, `majority` |
-//! | Tasks of the controller | `supervisor`, `fencings`, `auto_rebalance`, `disk_budget`, `restorers`, `voting` |
+//! | Tasks of the controller | `supervisor`, `fencings`, `auto_rebalance`, `disk_budget`, `restorers`, `voting`, `unclean` |
 //! | Membership of the metadata quorum | `bootstrap`, `members`, `quorum`, `locate`, `outdated`, `removal` |
 //! | Detecting failed and slow nodes | `watchdog`, `conditions`, `process_exit`, `liveness`, `disk_check`, `client_fencing`, `ranking` |
 //! | Messages between nodes | `message`, `frames`, `links`, `reports`; `peers` for Kafka connections |
@@ -59,6 +59,7 @@ mod status_inputs;
 pub mod supervisor;
 pub mod text;
 pub mod tiering_commands;
+mod unclean;
 mod voters;
 pub mod voting;
 pub mod waiting;
@@ -67,13 +68,14 @@ pub mod watchdog;
 use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dlog_broker_node::cluster_clock::ClusterClock;
 use dlog_broker_node::identity::Identity;
+use dlog_broker_node::partitions::Partitions;
 use dlog_broker_node::settings::Settings;
 use dlog_client::{ClientError, Connection};
 use dlog_controller::{ChangeError, Controller, Transport, VoterId};
@@ -138,6 +140,8 @@ pub struct Cluster {
     pub(crate) relocations: Arc<Relocations>,
     /// Whether this node has reported that it serves. It may be the controller before that, while it recovers its logs.
     pub serves: AtomicBool,
+    /// The replicas of this node, once it serves. They vote in the elections that it holds as the controller.
+    pub partitions: OnceLock<Weak<Partitions>>,
     /// Whether a majority of the voters can be reached.
     pub(crate) majority: Majority,
     /// The sizes for plans of moves, and the moves that wait for room.
@@ -191,6 +195,7 @@ impl Cluster {
             seeds,
             relocations,
             serves: AtomicBool::new(false),
+            partitions: OnceLock::new(),
             majority: Majority::default(),
             room: Default::default(),
             clock: Arc::new(clock),
@@ -241,6 +246,7 @@ impl Cluster {
             settings: self.settings.now(),
             silent: BTreeSet::new(),
             disks: Default::default(),
+            poll: Default::default(),
         }
     }
 
@@ -419,10 +425,12 @@ impl Cluster {
             }
             let silent = self.stopped_brokers(command).await;
             let disks = self.disks_for(command).await;
+            let poll = self.poll_for(command).await;
             let decided = self.controller.change(|image| {
                 let mut planner = self.planner(image);
                 planner.silent.clone_from(&silent);
                 planner.disks = disks;
+                planner.poll = poll;
                 self.room.plan(command, planner)
             });
             match decided.await {
@@ -667,7 +675,7 @@ fn ask_over<'a>(
 pub struct RaftTransport {
     pub links: Arc<Links>,
     /// Set once this node has the metadata, which have the current addresses of nodes.
-    pub cluster: std::sync::OnceLock<std::sync::Weak<Cluster>>,
+    pub cluster: OnceLock<Weak<Cluster>>,
     pub relocations: Arc<Relocations>,
 }
 
@@ -702,7 +710,7 @@ impl RaftTransport {
         request: Bytes,
         time_limit: Duration,
     ) -> BoxFuture<'static, io::Result<Bytes>> {
-        let cluster = self.cluster.get().and_then(std::sync::Weak::upgrade);
+        let cluster = self.cluster.get().and_then(Weak::upgrade);
         let registered = cluster.and_then(|cluster| address_in(&cluster.image(), to.node));
         let (links, relocations) = (self.links.clone(), self.relocations.clone());
         Box::pin(async move {

@@ -10,15 +10,20 @@ use dlog_metadata::record::{PartitionChange, PartitionState};
 use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::{BrokerLife, MetadataImage, MetadataRecord, TopicImage, verdicts};
 use dlog_replication::election;
+use dlog_replication::unclean::NoWinner;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
+use crate::message::votes::PartitionEpoch;
 use crate::plan::budget::{Budget, lack_of_space};
 use crate::plan::{Located, Planner, TopicError};
 
 /// Largest number of partitions that copy to new replicas at a time, because a broker is removed or for an even
 /// distribution. Moves that are requested by name have no limit.
 const MAX_PARALLEL_MOVES: usize = 50;
+
+/// The error of an unclean election that must be repeated, because a running replica has not voted.
+const AWAITS_VOTE: ResponseError = ResponseError::ReplicaNotAvailable;
 
 /// A partition by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,9 +40,10 @@ pub struct PartitionName {
 pub enum Election {
     /// The first replica, if it is in sync, and no other member of the ISR has a better rank.
     Preferred,
-    /// Any replica, if no in-sync one is there: acknowledged records may be lost.
+    /// The running replica with the [most complete log](dlog_replication::unclean), if there is no leader. Acknowledged records may
+    /// be lost.
     Unclean,
-    /// As `Unclean`, where the topic's settings allow it.
+    /// As `Unclean`, where the topic's settings allow it and no ISR member serves.
     UncleanWhereAllowed,
 }
 
@@ -226,7 +232,8 @@ impl Planner<'_> {
             let result = elected.map(|(topic, now, state)| {
                 changes.add(topic, name.index, now, state);
             });
-            if result.is_ok() || !only_changes {
+            let is_postponed = |error: &TopicError| error.code == AWAITS_VOTE;
+            if !only_changes || result.as_ref().err().is_none_or(is_postponed) {
                 names.push(name);
                 each.push(client_result(result));
             }
@@ -241,46 +248,66 @@ impl Planner<'_> {
         index: i32,
         now: &PartitionState,
     ) -> Result<PartitionState, TopicError> {
-        let can_lead = |node| self.image.is_active(node);
-        // The only replica stays the leader when its node is gone. Only an operator may give up its records.
-        let is_gone = |node| {
-            let broker = self.image.broker(node);
-            broker.is_none_or(|broker| broker.life == BrokerLife::Fenced)
+        let not_needed = || {
+            let message = "Leader election not needed for topic partition.";
+            TopicError::new(ResponseError::ElectionNotNeeded, message)
         };
-        let is_led = match election {
-            Election::Unclean => now.leader.is_some_and(|leader| !is_gone(leader)),
-            _ => now.leader.is_some(),
-        };
-        let rank = |node| verdicts::rank(self.image, node);
-        let flags = ReplicaFlags::of(self.image);
-        let is_verified = |node| !flags.has(Flag::Unverified, node, (topic.id, index));
-        let next = match election {
-            Election::Preferred => {
-                now.elect_preferred(|node| is_verified(node) && now.ranks_first(node, rank))
-            }
-            _ if is_led => now.clone(),
-            Election::UncleanWhereAllowed if !self.may_elect_unclean(topic) => now.clone(),
-            Election::Unclean | Election::UncleanWhereAllowed => now.elect_unclean(can_lead),
-        };
-        if next.leader != now.leader && next.leader.is_some() {
-            return Ok(next);
+        if election == Election::Preferred {
+            let rank = |node| verdicts::rank(self.image, node);
+            let flags = ReplicaFlags::of(self.image);
+            let is_verified = |node| !flags.has(Flag::Unverified, node, (topic.id, index));
+            let next = now.elect_preferred(|node| is_verified(node) && now.ranks_first(node, rank));
+            return if next.leader != now.leader {
+                Ok(next)
+            } else if now.leader == now.replicas.first().copied() {
+                Err(not_needed())
+            } else {
+                Err(TopicError::new(
+                    ResponseError::PreferredLeaderNotAvailable,
+                    "The preferred leader was not available.",
+                ))
+            };
         }
-        let preferred = now.replicas.first().copied();
-        let (code, message) = match election {
-            Election::Preferred if now.leader != preferred => (
-                ResponseError::PreferredLeaderNotAvailable,
-                "The preferred leader was not available.",
-            ),
-            Election::Unclean if !is_led => (
+        if !self.is_unclean_due(election, topic, now) {
+            return Err(not_needed());
+        }
+        let partition = PartitionEpoch(topic.id, index, now.leader_epoch);
+        match self.poll.winner(self.image, partition, now) {
+            Ok(winner) => Ok(now.elect_unclean(|node| node == winner)),
+            Err(NoWinner::NoLog) => Err(TopicError::new(
                 ResponseError::EligibleLeadersNotAvailable,
                 "Eligible topic partition leaders are not available.",
-            ),
-            _ => (
-                ResponseError::ElectionNotNeeded,
-                "Leader election not needed for topic partition.",
-            ),
-        };
-        Err(TopicError::new(code, message))
+            )),
+            Err(NoWinner::AwaitsVote(node)) => Err(TopicError::new(
+                AWAITS_VOTE,
+                format!(
+                    "Node {node} is running and may have the most complete log, but has not reported it. Try again when the node has started, or stop it."
+                ),
+            )),
+        }
+    }
+
+    /// Whether this kind of election is an unclean one for a partition.
+    pub(crate) fn is_unclean_due(
+        &self,
+        election: Election,
+        topic: &TopicImage,
+        now: &PartitionState,
+    ) -> bool {
+        match election {
+            Election::Preferred => false,
+            // The only replica stays the leader when its node is down. Only an operator may give up its records.
+            Election::Unclean => now.leader.is_none_or(|leader| {
+                let broker = self.image.broker(leader);
+                broker.is_none_or(|it| it.life == BrokerLife::Fenced)
+            }),
+            // Members that serve elect a leader by their votes.
+            Election::UncleanWhereAllowed => {
+                now.leader.is_none()
+                    && !now.isr.iter().any(|it| self.image.is_active(*it))
+                    && self.may_elect_unclean(topic)
+            }
+        }
     }
 
     pub(super) fn may_elect_unclean(&self, topic: &TopicImage) -> bool {
@@ -590,6 +617,7 @@ mod tests {
             settings: settings.now(),
             silent: BTreeSet::new(),
             disks: Default::default(),
+            poll: Default::default(),
         })
     }
 

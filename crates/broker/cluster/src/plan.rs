@@ -66,6 +66,8 @@ pub struct Planner<'a> {
     pub(crate) silent: BTreeSet<i32>,
     /// The disks of the brokers.
     pub(crate) disks: Disks,
+    /// The votes for an unclean election.
+    pub(crate) poll: crate::unclean::Poll,
 }
 
 impl Planner<'_> {

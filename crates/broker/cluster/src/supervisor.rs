@@ -57,6 +57,8 @@ struct ControllerState {
     grown_for: Option<BTreeMap<i32, (i64, bool)>>,
     /// The metadata when preferred leaders were last looked for, and when that was.
     balanced: Option<(Arc<MetadataImage>, Instant)>,
+    /// Whether an unclean election had to wait for a vote then.
+    awaits_votes: bool,
     /// The nodes that restore partitions, and when they fell silent.
     restorers: Restorers,
     auto_rebalance: AutoRebalance,
@@ -122,17 +124,24 @@ async fn run_tasks(cluster: &Cluster) {
         empty_leaving(cluster, &image).await;
         rebalance(cluster, &mut memory.auto_rebalance, since.elapsed()).await;
         let is_due = memory.balanced.as_ref().is_none_or(|(last, at)| {
-            at.elapsed() >= BALANCE_INTERVAL && !Arc::ptr_eq(last, &image)
+            at.elapsed() >= BALANCE_INTERVAL && (memory.awaits_votes || !Arc::ptr_eq(last, &image))
         });
         if is_due {
             memory.balanced = Some((image, Instant::now()));
+            memory.awaits_votes = false;
             for election in [Election::UncleanWhereAllowed, Election::Preferred] {
                 let partitions = None;
                 let elect = Command::Elect {
                     election,
                     partitions,
                 };
-                cluster.decide(&elect).await;
+                if let PeerAnswer::Done {
+                    answer: Answer::Elected(_, results),
+                    ..
+                } = cluster.decide(&elect).await
+                {
+                    memory.awaits_votes |= results.iter().any(Result::is_err);
+                }
             }
         }
     }

@@ -32,9 +32,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// An election waits this many times longer for an ISR member that has returned, but is still recovering its logs.
 const RECOVERY_WAIT_FACTOR: u32 = 10;
 
-/// Returns the partitions of this node, once it serves.
-pub(crate) type OwnPartitions = Box<dyn Fn() -> Option<Arc<Partitions>> + Send + Sync>;
-
 /// The partitions without a leader in which a majority must vote.
 fn leaderless_quorums(
     image: &MetadataImage,
@@ -90,7 +87,7 @@ fn time_limit(
 }
 
 /// This controller, and the nodes that respond to it.
-fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
+pub(crate) fn responding_nodes(cluster: &Cluster) -> BTreeSet<i32> {
     let answered = cluster.controller.answered().into_iter();
     let recent = answered.filter(|(_, silence)| *silence < VOTE_TIMEOUT);
     let others = recent.map(|(member, _)| member.node);
@@ -182,7 +179,7 @@ impl<K: Ord> Since<K> {
 }
 
 /// Holds elections whenever this node is the controller. Every node measures the waits, so that they survive a change of controller.
-pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> {
+pub fn run(cluster: Arc<Cluster>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut metadata = cluster.controller.watch();
         let (mut open_since, mut down_since) = (Since(BTreeMap::new()), Since(BTreeMap::new()));
@@ -220,7 +217,7 @@ pub fn run(cluster: Arc<Cluster>, own: OwnPartitions) -> BoxFuture<'static, ()> 
                 let round = VotingRound {
                     partitions,
                     long_down: long_down.map(|(node, _)| *node).collect(),
-                    responses: collect_votes(&cluster, &own, &image, &open, is_early).await,
+                    responses: collect_votes(&cluster, &image, &open, is_early).await,
                 };
                 cluster.decide(&Command::ElectByVotes(round)).await;
                 log_timed_elections(&image, &cluster.image());
@@ -259,9 +256,8 @@ fn can_decide_by_quorum(
 }
 
 /// Asks all running replicas. An early round waits only briefly for degraded nodes, and for those that a quorum does not need.
-async fn collect_votes(
+pub(crate) async fn collect_votes(
     cluster: &Cluster,
-    own: &OwnPartitions,
     image: &MetadataImage,
     open: &BTreeMap<PartitionEpoch, &PartitionState>,
     is_early: bool,
@@ -276,7 +272,8 @@ async fn collect_votes(
     let mut healthy_awaited = requests.keys().copied().filter(is_healthy).count();
     let ask = async |node: i32, requested: Vec<PartitionEpoch>| {
         if node == cluster.identity.node_id {
-            return Some(vote(cluster, &*own()?, &requested));
+            let own = cluster.partitions.get()?.upgrade()?;
+            return Some(vote(cluster, &own, &requested));
         }
         let request = PeerRequest::Votes(requested);
         match cluster

@@ -512,9 +512,7 @@ impl Entered {
 
     /// Starts the task that elects leaders by votes.
     pub(crate) fn start_voting(&self, tasks: &TaskTracker, stop: &CancellationToken) {
-        let port = self.port.clone();
-        let own = Box::new(move || Some(port.state()?.partitions.clone()));
-        let voting = voting::run(self.cluster.clone(), own);
+        let voting = voting::run(self.cluster.clone());
         tasks.spawn(boxed(stop.clone().run_until_cancelled_owned(voting)));
     }
 

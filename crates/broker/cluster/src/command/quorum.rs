@@ -16,7 +16,6 @@ use dlog_storage::planted::{Fault, is_planted};
 
 use super::Command;
 use crate::isr::{self, IsrProposal};
-use crate::moves::Election;
 use crate::plan::Planner;
 
 /// A command with its planned result.
@@ -137,23 +136,13 @@ impl<'a> Deferral<'a> {
         (before, planned): (&PartitionState, &PartitionState),
         flags: &mut ReplicaFlags,
     ) -> Option<PartitionState> {
-        let Command::Elect { election, .. } = self.command else {
-            return None;
-        };
-        let chosen = planned.leader?;
-        if *election != Election::Unclean && before.isr.contains(&chosen) {
-            return None;
-        }
-        let members = before.replicas.iter().filter(|it| before.isr.contains(it));
-        let mut with_log = members
-            .copied()
-            .filter(|it| self.after.is_active(*it) && !flags.has(Flag::LostLog, *it, key));
-        let leader = with_log.next().unwrap_or(chosen);
+        let leader = planned
+            .leader
+            .filter(|_| self.command.is_unclean_election())?;
         for node in before.replicas.iter().filter(|it| **it != leader) {
             flags.set(Flag::MissedElection, *node, key);
         }
         Some(PartitionState {
-            leader: Some(leader),
             isr: [leader].into(),
             ..planned.clone()
         })

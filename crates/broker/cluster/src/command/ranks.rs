@@ -111,6 +111,7 @@ pub(super) fn adjust(planner: &Planner<'_>, command: &Command, records: &mut Vec
         })),
         // Only the winner is known to have all committed records.
         Command::ElectByVotes(_) => {}
+        _ if command.is_unclean_election() => {}
         _ => {
             for record in records {
                 ranking.rewrite(record);

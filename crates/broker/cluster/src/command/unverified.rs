@@ -20,7 +20,7 @@ use super::commit_rules::end_switches;
 use super::epochs::RequiredEpochs;
 use super::quorum::Deferral;
 use super::{Command, Registration, is_relaxed};
-use crate::message::votes::{PartitionEpoch, Verification, VotingRound};
+use crate::message::votes::{Ballots, PartitionEpoch, Verification, VotingRound};
 use crate::moves::{Changes, Election};
 use crate::plan::Planner;
 
@@ -52,15 +52,7 @@ pub(super) fn verify(image: &MetadataImage, verifications: &[Verification]) -> V
 /// The records of the elections that the votes decide. Outdated votes are ignored.
 pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataRecord> {
     let image = planner.image;
-    let mut ballots = BTreeMap::new();
-    for it in &round.responses {
-        if is_registered(image, it.node, it.registered) && image.is_active(it.node) {
-            for (partition, vote) in &it.votes {
-                let ballot = vote.as_ref().map_or(Ballot::Abstained, Ballot::Cast);
-                ballots.insert((*partition, it.node), ballot);
-            }
-        }
-    }
+    let ballots = Ballots::of(&round.responses);
     let (mut flags, mut changes) = (ReplicaFlags::of(image).clone(), Changes::default());
     let mut topic_rules = BTreeMap::new();
     for &(partition, has_timed_out) in &round.partitions {
@@ -78,11 +70,11 @@ pub(super) fn elect(planner: &Planner<'_>, round: &VotingRound) -> Vec<MetadataR
         let key = partition.key();
         let is_verified = |node: i32| !flags.has(Flag::Unverified, node, key);
         let is_lost = |node: i32| round.long_down.contains(&node) || image.broker(node).is_none();
-        let ballot = |node: i32| match ballots.get(&(partition, node)) {
+        let ballot = |node: i32| match ballots.get(image, partition, node) {
             _ if is_planted(Fault::OnlyMembersVote) && !now.isr.contains(&node) => {
                 Ballot::Abstained
             }
-            Some(ballot) => *ballot,
+            Some(ballot) => ballot,
             None if is_lost(node) && !now.isr.contains(&node) => Ballot::Abstained,
             None => Ballot::Missing,
         };
@@ -346,12 +338,10 @@ impl Plan<'_> {
             if next != *recorded {
                 restricted.states.insert(key, next);
             }
-            if is_forced
-                && planned
-                    .leader
-                    .is_some_and(|it| flags.has(Flag::Unverified, it, key))
-            {
-                // No logs were compared, so the other replicas must save what they truncate.
+            let may_lack_records =
+                |it: i32| !before.isr.contains(&it) || flags.has(Flag::Unverified, it, key);
+            if is_forced && planned.leader.is_some_and(may_lack_records) {
+                // The replicas that are down may have more records, so they must save what they truncate.
                 for node in planned.replicas.iter().copied() {
                     flags.set(Flag::MissedElection, node, key);
                     flags.set(Flag::Unverified, node, key);

@@ -113,6 +113,7 @@ impl World {
             settings: settings.now(),
             silent: BTreeSet::new(),
             disks,
+            poll: Default::default(),
         };
         let (records, answer) = self
             .room

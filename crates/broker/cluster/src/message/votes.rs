@@ -1,6 +1,9 @@
 //! The messages of elections after a crash.
 
-use dlog_replication::election::Vote;
+use std::collections::BTreeMap;
+
+use dlog_metadata::MetadataImage;
+use dlog_replication::election::{Ballot, Vote};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -26,6 +29,34 @@ pub struct NodeVotes {
     pub(crate) registered: i64,
     /// `None` for a replica that is offline. Replicas that have not entered the requested epoch are omitted.
     pub(crate) votes: Vec<(PartitionEpoch, Option<Vote>)>,
+}
+
+/// The votes of several nodes by partition and node, each with the registration in which it was cast.
+#[derive(Default)]
+pub(crate) struct Ballots(BTreeMap<(PartitionEpoch, i32), (i64, Option<Vote>)>);
+
+impl Ballots {
+    pub(crate) fn of(responses: &[NodeVotes]) -> Self {
+        let mut ballots = BTreeMap::new();
+        for it in responses {
+            for (partition, vote) in &it.votes {
+                ballots.insert((*partition, it.node), (it.registered, vote.clone()));
+            }
+        }
+        Self(ballots)
+    }
+
+    /// The ballot of a replica, if its node has responded and still serves in the same registration.
+    pub(crate) fn get(
+        &self,
+        image: &MetadataImage,
+        partition: PartitionEpoch,
+        node: i32,
+    ) -> Option<Ballot<'_>> {
+        let (registered, vote) = self.0.get(&(partition, node))?;
+        let is_current = image.broker(node)?.epoch == *registered && image.is_active(node);
+        is_current.then(|| vote.as_ref().map_or(Ballot::Abstained, Ballot::Cast))
+    }
 }
 
 /// One round of elections.

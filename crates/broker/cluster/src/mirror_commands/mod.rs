@@ -524,6 +524,7 @@ impl Planner<'_> {
             settings: Guard::from_inner(Arc::clone(&self.settings)),
             silent: self.silent.clone(),
             disks: Default::default(),
+            poll: Default::default(),
         }
     }
 }

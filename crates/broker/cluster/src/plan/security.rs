@@ -394,6 +394,7 @@ mod tests {
             settings: settings.now(),
             silent: BTreeSet::new(),
             disks: Default::default(),
+            poll: Default::default(),
         };
         let records = change.plan(&planner)?;
         let count = records.len();

@@ -100,6 +100,10 @@ impl PeerPort {
 
     /// Sets the state of the node, which serves now. Waiting connections that speak Kafka's protocol continue.
     pub(crate) fn serve(&self, state: Arc<BrokerState>) {
+        let _ = state
+            .cluster
+            .partitions
+            .set(Arc::downgrade(&state.partitions));
         let _ = self.state.set(state);
     }
 

@@ -2,16 +2,19 @@ use dlog_broker_testing::{apply, registered, serves, topic_records};
 use dlog_controller::elections::LostData;
 use dlog_metadata::commit_rules::{self, TopicRule};
 use dlog_metadata::record::{ConfigResource, VOTES_VERSION};
-use dlog_metadata::replica_flags::ReplicaFlags;
+use dlog_metadata::replica_flags::{Flag, ReplicaFlags};
 use dlog_metadata::tiering::TieringChange;
 use dlog_metadata::verdicts::{Sign, Stage};
 use dlog_replication::Leadership;
+use dlog_replication::election::Vote;
 use dlog_storage::disk::{SplitMix, each_seed};
 use uuid::Uuid;
 
-use super::super::tests::carry_out;
+use super::super::tests::{carry_out, carry_out_by};
 use super::*;
+use crate::Answer;
 use crate::IsrProposal;
+use crate::message::votes::{Ballots, NodeVotes, PartitionEpoch};
 use crate::moves::Election;
 use crate::tiering_commands::TieringStep;
 
@@ -42,6 +45,29 @@ impl World {
 
     fn run(&mut self, command: &Command) {
         carry_out(&mut self.0, command).unwrap();
+    }
+
+    /// Holds an election in which these nodes report the ends of their logs. Returns whether the partition reports an error.
+    fn elect(&mut self, election: Election, ends: &[(i32, i64)]) -> bool {
+        let partition = PartitionEpoch(Uuid::nil(), 0, self.now().leader_epoch);
+        let vote = |end| Vote {
+            end,
+            epochs: vec![(0, 0)],
+            failing_high_watermark: None,
+        };
+        let responses = Vec::from_iter(ends.iter().map(|(node, end)| NodeVotes {
+            node: *node,
+            registered: self.epoch(*node),
+            votes: vec![(partition, Some(vote(*end)))],
+        }));
+        let command = Command::Elect {
+            election,
+            partitions: None,
+        };
+        let answer = carry_out_by(&mut self.0, &command, |planner| {
+            planner.poll.ballots = Ballots::of(&responses);
+        });
+        matches!(answer.unwrap(), Answer::Elected(_, each) if each.iter().any(Result::is_err))
     }
 
     fn judge(&mut self, node: i32, sign: Sign, stage: Stage) {
@@ -322,10 +348,7 @@ fn only_an_election_that_skips_the_votes_of_a_quorum_marks_its_leader_as_stale()
         world.change_life(2, BrokerLife::Fenced);
         assert_eq!(world.now().leader, None, "it waits for votes");
 
-        world.run(&Command::Elect {
-            election,
-            partitions: None,
-        });
+        world.elect(election, &[(1, 0), (3, 0)]);
         assert_eq!(world.now().leader.is_some(), skips_votes, "{election:?}");
         let is_stale = world.0.tiering().is_stale(partition);
         assert_eq!(is_stale, skips_votes, "{election:?}");
@@ -409,4 +432,66 @@ fn in_random_histories_the_best_member_leads_and_the_leader_agrees_with_the_cont
             assert_eq!(takes_writes, serving >= min_insync);
         }
     });
+}
+
+/// A partition on the nodes 1 to 3, all of which can vote.
+fn voting_world() -> World {
+    let mut world = World::new(&[1, 2, 3]);
+    for node in 1..=5 {
+        world.restart(node, 7, VOTES_VERSION);
+        world.settle();
+    }
+    world.run(&PREFERRED);
+    assert_eq!(world.led(), (1, vec![1, 2, 3]));
+    world
+}
+
+#[test]
+fn neither_ranks_nor_the_commit_rule_replace_the_winner_of_an_unclean_election() {
+    for rule in [None, Some(&TopicRule::Quorum)] {
+        let mut world = voting_world();
+        let mut crashed = ReplicaFlags::of(&world.0).clone();
+        for node in [2, 3] {
+            crashed.set(Flag::Unverified, node, (Uuid::nil(), 0));
+        }
+        world.demote(3, true);
+        let mut records = crashed.records(&world.0);
+        records.extend(rule.map(|it| commit_rules::record(Uuid::nil(), Some(it))));
+        apply(&mut world.0, records);
+        world.change_life(1, BrokerLife::Fenced);
+
+        assert!(world.elect(Election::Unclean, &[(2, 10)]), "3 is running");
+        assert_eq!(world.now().leader, None);
+        assert!(!world.elect(Election::Unclean, &[(2, 10), (3, 110)]));
+        assert_eq!(world.now().leader, Some(3), "{rule:?}");
+        world.run(&Command::ApplyVerdicts);
+        assert_eq!(world.now().leader, Some(3), "{rule:?}");
+        let flags = ReplicaFlags::of(&world.0);
+        assert!(flags.has(Flag::MissedElection, 1, (Uuid::nil(), 0)));
+    }
+}
+
+#[test]
+fn the_setting_for_unclean_elections_chooses_the_longest_log_outside_the_isr() {
+    let mut world = voting_world();
+    let setting = |name: &str, value: &str| MetadataRecord::ConfigChanged {
+        resource: ConfigResource::Topic("t".to_owned()),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let settings = [
+        setting("min.insync.replicas", "1"),
+        setting("unclean.leader.election.enable", "true"),
+    ];
+    apply(&mut world.0, settings);
+    for node in [2, 3, 1] {
+        world.change_life(node, BrokerLife::Fenced);
+        world.settle();
+    }
+    for node in [2, 3] {
+        world.change_life(node, BrokerLife::Active);
+    }
+    assert_eq!((world.now().leader, world.now().isr), (None, [1].into()));
+    world.elect(Election::UncleanWhereAllowed, &[(2, 10), (3, 110)]);
+    assert_eq!(world.led(), (3, vec![3]));
 }
