@@ -338,7 +338,7 @@ impl Client {
         Ok(first)
     }
 
-    /// Elects the preferred replicas as leaders. With `unclean`, it elects any available replica for partitions without a leader,
+    /// Elects the preferred replicas as leaders. With `unclean`, it elects the most complete running replica of leaderless partitions,
     /// even if that replica lacks records. `None` stands for all partitions. Returns the number of partitions with a new leader.
     ///
     /// # Errors

@@ -75,8 +75,8 @@ enum ClusterCommand {
         /// Topic, or topic:partition,partition; all topics by default.
         #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions, required_if_eq("unclean", "true"))]
         topics: Vec<(String, Vec<i32>)>,
-        /// Run an unclean leader election: elect any available replica for partitions without a leader. Acknowledged
-        /// records that this replica lacks are lost.
+        /// Run an unclean leader election: elect the most complete running replica of each partition without a leader.
+        /// Acknowledged records that this replica lacks are lost.
         #[arg(long)]
         unclean: bool,
     },
