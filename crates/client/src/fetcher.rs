@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dlog_storage::record::Batch;
+use dlog_storage::record::{Batch, RecordError};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -283,14 +283,18 @@ fn fetched(
     let what = || format!("fetch from {topic}-{partition} at offset {from}");
     let hint = (slot.error_code == ResponseError::OffsetOutOfRange.code())
         .then_some("the records there were deleted, or never written; start from beginning or end");
-    ClientError::check(slot.error_code, what, hint)?;
-    let mut bytes: Bytes = slot.records.unwrap_or_default();
     let wrong = |source| ClientError::Record {
         topic: topic.to_owned(),
         partition,
         offset: from,
         source,
     };
+    if slot.error_code == ResponseError::CorruptMessage.code() {
+        // The code counts as retriable because of Produce. In a fetch, it means that no intact copy exists.
+        return Err(wrong(RecordError::StoredCorrupt));
+    }
+    ClientError::check(slot.error_code, what, hint)?;
+    let mut bytes: Bytes = slot.records.unwrap_or_default();
     let mut batches = Vec::new();
     let mut next = from;
     loop {
@@ -326,4 +330,19 @@ fn fetched(
         from,
         next,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_that_the_broker_reports_is_an_error_of_the_record() {
+        let slot = PartitionData::default().with_error_code(ResponseError::CorruptMessage.code());
+        let result = fetched(&ConsumerConfig::default(), "t", slot, 7);
+        assert!(
+            matches!(&result, Err(error @ ClientError::Record { offset: 7, .. }) if !error.is_retriable()),
+            "{result:?}"
+        );
+    }
 }

@@ -33,7 +33,7 @@ fn batch_at(log: &LogCore, offset: i64, end: i64) -> Result<Option<(BatchHeader,
     if offset >= end {
         return Ok(None);
     }
-    let slice = log.read_range(offset, 0, ReadLimit::End)?;
+    let slice = log.locate_range(offset, 0, ReadLimit::End)?;
     match &slice.bytes {
         SliceBytes::File { file, position, .. } if slice.base_offset < end => {
             let mut header = [0; BATCH_HEADER_BYTES];

@@ -274,11 +274,22 @@ fn log_name(topic: &str, partition: i32) -> String {
 /// Fetches once. Servers must never send damaged records, whatever happened to their disks. If one does, this panics and ends the
 /// simulation, because the clients would fetch the same records for ever.
 async fn fetch(consumer: &mut Consumer) -> Result<Vec<Fetched>, ClientError> {
-    let fetched = consumer.poll().await;
-    if let Err(error @ ClientError::Record { .. }) = &fetched {
-        panic!("a client received an unreadable record: {error}");
+    match consumer.poll().await {
+        // The server has withheld the batch. The clients retry, because the scenario may still repair it.
+        Err(ClientError::Record {
+            source: RecordError::StoredCorrupt,
+            topic,
+            ..
+        }) => Err(ClientError::Refused {
+            what: format!("fetch from {topic}"),
+            code: ResponseError::CorruptMessage.code(),
+            message: None,
+        }),
+        Err(error @ ClientError::Record { .. }) => {
+            panic!("a client received an unreadable record: {error}")
+        }
+        fetched => fetched,
     }
-    fetched
 }
 
 /// Converts fetched records for the history.

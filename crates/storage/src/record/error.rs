@@ -99,6 +99,9 @@ pub enum RecordError {
         /// The fault.
         reason: String,
     },
+    /// A broker responded to a fetch with `CORRUPT_MESSAGE`, instead of sending the batch.
+    #[error("the broker reports that the stored batch is damaged")]
+    StoredCorrupt,
     /// The records and the header of a batch contradict each other.
     #[error("the batch contradicts itself: {0}")]
     Inconsistent(String),
@@ -202,6 +205,7 @@ impl RecordError {
             Self::Truncated { .. }
             | Self::BadField { .. }
             | Self::CrcMismatch { .. }
+            | Self::StoredCorrupt
             | Self::Decompress { .. }
             | Self::UnknownFormat
             | Self::AmbiguousFormat => Fault::Corrupt,
