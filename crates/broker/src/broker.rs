@@ -432,7 +432,13 @@ impl Broker {
     pub fn port_clients(&self, client_id: &str) -> Option<PortClients> {
         let kafka = from_here(self.addresses.first()?.1).to_string();
         let (node, inside) = (self.state.node_id(), self.inside.clone()?);
-        Some(PortClients::new(client_id, node, kafka, inside))
+        Some(PortClients::new(
+            client_id,
+            node,
+            kafka,
+            inside,
+            &self.state.env.clock,
+        ))
     }
 
     /// The TLS of this node's ports for clients, if it has certificates.

@@ -274,6 +274,10 @@ async fn a_node_with_a_wrong_clock_uses_the_time_of_the_majority() {
         let settings = [("message.timestamp.type", "LogAppendTime")];
         nodes.create_on(&stamped, &[2], &settings).await;
         assert!(write(&nodes, 2, &stamped).await.abs_diff(now_ms()) < 60_000);
+        // The HTTP and gRPC ports stamp records by the clock of their client.
+        let config = nodes.node(2).broker.port_clients("port").unwrap().as_node();
+        let port = dlog_client::Client::connect(config).await.unwrap();
+        assert!(port.now_ms().abs_diff(now_ms()) < 60_000);
         let bounded = format!("{name}-bounded");
         let settings = [("message.timestamp.before.max.ms", "3600000")];
         nodes.create_on(&bounded, &[2], &settings).await;

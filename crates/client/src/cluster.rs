@@ -1,11 +1,13 @@
 //! The brokers of a cluster: the leader of each partition, and one open connection to each broker in use.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dlog_env::{Net, without_listener_name};
 use dlog_security::act_for::ActFor;
+use dlog_storage::{Clock, system_time_ms};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
@@ -53,6 +55,24 @@ pub struct ClientConfig {
     pub act_for: Option<ActFor>,
     /// Id and `host:port` of a broker that this client reaches at another address than the advertised one.
     pub own: Option<(i32, String)>,
+    /// The source of [`Client::now_ms`]. A client inside a node uses the cluster's time.
+    pub clock: ClientClock,
+}
+
+/// Returns the time in Unix ms. The default is the system clock.
+#[derive(Clone)]
+pub struct ClientClock(pub Clock);
+
+impl Default for ClientClock {
+    fn default() -> Self {
+        Self(Arc::new(system_time_ms))
+    }
+}
+
+impl fmt::Debug for ClientClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClientClock")
+    }
 }
 
 impl ClientConfig {
@@ -66,6 +86,7 @@ impl ClientConfig {
             login: None,
             act_for: None,
             own: None,
+            clock: ClientClock::default(),
         }
     }
 
@@ -240,6 +261,11 @@ impl Client {
     /// Longest wait for an answer.
     pub fn timeout(&self) -> Duration {
         self.shared.config.timeout
+    }
+
+    /// The current time in Unix ms, by [`ClientConfig::clock`].
+    pub fn now_ms(&self) -> i64 {
+        (self.shared.config.clock.0)()
     }
 
     /// The client id that its requests carry.

@@ -331,7 +331,7 @@ impl GroupConsumer {
         assigned: BTreeMap<TopicPartition, Uuid>,
     ) -> Result<Vec<TopicPartition>> {
         // Fix the position now, so that records written during a slow lookup are not skipped.
-        let from = self.config.start.from_now_on();
+        let from = self.config.start.from_now_on(&self.client);
         let committed = committed(self.link.connection().await?, &self.config.group).await;
         let committed = self.link.checked(committed).await?;
         let mut offsets: BTreeMap<TopicPartition, i64> = BTreeMap::new();

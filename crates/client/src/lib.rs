@@ -46,7 +46,7 @@ pub use dlog_protocol::client::EncodedRequest;
 pub use acls::ListedAcl;
 pub use admin::{ConfigResource, ReplicaSize, Setting};
 pub use cluster::{
-    BrokerInfo, Client, ClientConfig, ClusterInfo, PartitionInfo, TopicInfo, address,
+    BrokerInfo, Client, ClientClock, ClientConfig, ClusterInfo, PartitionInfo, TopicInfo, address,
 };
 pub use connection::{Connection, Submitted};
 pub use consumer::{Consumer, ConsumerConfig, Fetched, Position};

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dlog_storage::system_time_ms;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -19,9 +18,9 @@ impl Position {
     /// The same position for a lookup at a later time. The end becomes the current time, so that records written before the
     /// lookup are not skipped.
     #[must_use]
-    pub fn from_now_on(self) -> Self {
+    pub fn from_now_on(self, client: &Client) -> Self {
         match self {
-            Self::End => Self::Timestamp(system_time_ms()),
+            Self::End => Self::Timestamp(client.now_ms()),
             place => place,
         }
     }
@@ -58,7 +57,8 @@ impl PendingStarts {
 
     /// Adds a partition.
     pub fn insert(&mut self, partition: TopicPartition, from: Position) {
-        self.places.insert(partition, from.from_now_on());
+        self.places
+            .insert(partition, from.from_now_on(&self.client));
     }
 
     /// Removes a partition.

@@ -223,6 +223,11 @@ impl Producer {
         self.partitions
     }
 
+    /// The client that sends the records.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Adds a record, and sends its batch if that is full. Waits while the buffer is full.
     ///
     /// # Errors

@@ -33,6 +33,9 @@ pub trait Node: Send + Sync + 'static {
     /// The facts about this node that never change.
     fn info(&self) -> &NodeInfo;
 
+    /// The time of the cluster, in Unix ms.
+    fn now_ms(&self) -> i64;
+
     /// The name of the cluster, if it has one.
     fn cluster_name(&self) -> Option<String> {
         None

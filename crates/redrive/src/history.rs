@@ -60,7 +60,7 @@ impl History {
         };
         let record = Outgoing {
             value: Some(&value),
-            timestamp_ms: dlog_storage::system_time_ms(),
+            timestamp_ms: self.client.now_ms(),
             partition: Some(0),
             ..Outgoing::default()
         };

@@ -7,8 +7,7 @@ use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::AppendHeaders;
 use dlog_security::Secret;
 
-use super::now_ms;
-use crate::node::NodeInfo;
+use crate::node::{Node, NodeInfo};
 
 /// The headers that set and delete cookies.
 pub(super) type SetCookies = AppendHeaders<Vec<(HeaderName, String)>>;
@@ -49,7 +48,7 @@ impl Cookie {
 
 /// Writes the cookies of one answer.
 pub(super) struct CookieWriter<'a> {
-    pub(super) node: &'a NodeInfo,
+    pub(super) node: &'a dyn Node,
     /// Whether the browser uses TLS.
     pub(super) is_secure: bool,
 }
@@ -57,10 +56,10 @@ pub(super) struct CookieWriter<'a> {
 impl CookieWriter<'_> {
     pub(super) fn set(&self, cookie: Cookie, value: &Secret, ends_ms: i64) -> (HeaderName, String) {
         let (name, value) = (
-            cookie.name(self.node),
+            cookie.name(self.node.info()),
             String::from_utf8_lossy(value.expose()),
         );
-        let seconds = (ends_ms - now_ms()).max(0) / 1000;
+        let seconds = (ends_ms - self.node.now_ms()).max(0) / 1000;
         // A browser comes back from the provider's site, and sends no strict cookie then.
         let site = if cookie == Cookie::Browser {
             "Lax"

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use super::caller::{Caller, Changer};
 use super::error::{ApiError, Result};
 use super::groups::GroupLag;
-use super::now_ms;
 use super::wire::{Long, Page, Params};
 
 /// Limit of partitions in an answer.
@@ -200,7 +199,9 @@ pub(super) async fn read(
     let answers = answers.into_iter().chain(std::iter::repeat(None));
     let mut rows = Vec::with_capacity(owners.len());
     for ((key, owner), ahead) in owners.iter().zip(answers) {
-        let lag = committed.get(key).map(|it| lag(it, ahead, now_ms()));
+        let lag = committed
+            .get(key)
+            .map(|it| lag(it, ahead, caller.node().now_ms()));
         let committed = offsets.get(key).copied();
         rows.push((lag, offset_row(key, *owner, committed, ahead, lag)));
     }

@@ -47,7 +47,6 @@ mod why;
 mod wire;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -228,7 +227,10 @@ async fn answer(
         HeaderValue::from_static(dlog_env::release::name()),
     );
     headers.insert("dlog-page", HeaderValue::from_static(page::VERSION));
-    headers.insert("dlog-time", HeaderValue::from(now_ms()));
+    let now_ms = state
+        .api()
+        .map_or_else(dlog_storage::system_time_ms, |api| api.node.now_ms());
+    headers.insert("dlog-time", HeaderValue::from(now_ms));
     response
 }
 
@@ -257,12 +259,4 @@ fn serving_api(state: &ConsoleState, peer: &Peer, request: &Request) -> Result<A
         }
         _ => Err(ApiError::starting(state.start_progress())),
     }
-}
-
-/// The clock of this node, Unix ms.
-fn now_ms() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

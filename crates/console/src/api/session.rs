@@ -143,7 +143,7 @@ fn replace(
     (value, ends_ms): (&Secret, i64),
 ) -> (StatusCode, SetCookies) {
     let writer = CookieWriter {
-        node: node.info(),
+        node,
         is_secure: login.is_encrypted,
     };
     let mut cookies = vec![writer.set(Cookie::Session, value, ends_ms)];

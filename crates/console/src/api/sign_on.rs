@@ -17,7 +17,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::caller::Stranger;
 use super::cookies::{Cookie, CookieWriter, SetCookies};
 use super::error::{ApiError, Result};
-use super::now_ms;
 use super::wire::{Body, Params};
 use crate::node::{Admitted, Node, SignOnNode};
 use crate::page;
@@ -87,7 +86,7 @@ impl<'a> Step<'a> {
         };
         let flow = sessions.settings().await.map_err(unreadable)?;
         let cookies = CookieWriter {
-            node: node.info(),
+            node,
             is_secure: flow.console_url.starts_with("https:"),
         };
         Ok(Self {
@@ -137,7 +136,7 @@ impl<'a> Step<'a> {
             .map_err(|error| self.fail(&error))?;
         let cookie = self
             .cookies
-            .set(Cookie::Browser, &browser, now_ms() + ATTEMPT_MS);
+            .set(Cookie::Browser, &browser, self.node.now_ms() + ATTEMPT_MS);
         Ok((AppendHeaders(vec![cookie]), Json(SignOnStart { url })))
     }
 

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::caller::{Caller, ends_of};
 use super::error::{ApiError, Result};
-use super::now_ms;
 use super::wire::{InPath, Long, Params, check_count};
 
 /// Limit of requests in progress on a node.
@@ -98,7 +97,7 @@ pub(super) async fn read(
             ..ends_of(&topic, *at)
         })
         .collect();
-    let (now_ms, ends) = (now_ms(), caller.ahead(&positions).await);
+    let (now_ms, ends) = (caller.node().now_ms(), caller.ahead(&positions).await);
     let until_ms = query.until_ms.map_or(now_ms, |it| it.0);
     let oldest_ms = ends
         .iter()

@@ -99,7 +99,7 @@ pub(super) async fn plan(
         Before::TimeMs(time) => offsets_at(&caller, name, partitions, time.0).await?,
         Before::RetentionMs(value) => match limit(&caller, "retention.ms", &value)? {
             Some(ms) => {
-                let time_ms = super::now_ms().saturating_sub_unsigned(ms);
+                let time_ms = caller.node().now_ms().saturating_sub_unsigned(ms);
                 offsets_at(&caller, name, partitions, time_ms).await?
             }
             None => BTreeMap::new(),

@@ -200,7 +200,7 @@ impl Chosen {
         partitions: &[i32],
         from: Position,
     ) -> Result<(), ClientError> {
-        let later = from.from_now_on();
+        let later = from.from_now_on(&self.client);
         let committed = self.fetcher.config().committed_only;
         let known = self
             .client

@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use dlog_client::Quota;
 use dlog_env::task::boxed;
-use dlog_storage::system_time_ms;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -125,7 +124,7 @@ impl ProducerService for Producers {
         }
         let writing = async {
             let mut idle = self.writer(&caller, &request.topic, true).await?;
-            idle.writer.write(request.records, system_time_ms()).await?;
+            idle.writer.write(request.records).await?;
             let acknowledged = idle.writer.acknowledged().await?;
             self.give_back(&caller, request.topic.clone(), idle);
             Ok(acknowledged)
@@ -149,10 +148,7 @@ impl ProducerService for Producers {
         let (expected, records) = (request.expected_offset, &request.records);
         let writing = async {
             let mut idle = self.writer(&caller, &request.topic, false).await?;
-            let written = idle
-                .writer
-                .write_at(expected, records, system_time_ms())
-                .await;
+            let written = idle.writer.write_at(expected, records).await;
             if !idle.writer.is_broken() {
                 self.give_back(&caller, request.topic.clone(), idle);
             }
@@ -222,7 +218,7 @@ impl Stream {
                 message = self.messages.message(), if is_open && writer.has_room() => match message.map_err(unreadable)? {
                     None => is_open = false,
                     Some(message) => match message.request {
-                        Some(RequestKind::Records(message)) => writer.write(message.records, system_time_ms()).await?,
+                        Some(RequestKind::Records(message)) => writer.write(message.records).await?,
                         Some(RequestKind::Start(_)) => return Err(invalid("start is for the first message only")),
                         None => return Err(invalid("a message has neither start nor records")),
                     },

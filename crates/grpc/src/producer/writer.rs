@@ -167,7 +167,7 @@ impl Writer {
     }
 
     /// Writes a message. The caller must not drop the future, because a part of the message could be written.
-    pub async fn write(&mut self, records: Vec<OutgoingRecord>, now_ms: i64) -> Result<(), Status> {
+    pub async fn write(&mut self, records: Vec<OutgoingRecord>) -> Result<(), Status> {
         if records.len() > MAX_MESSAGE_RECORDS {
             return Err(invalid(&format!(
                 "a message has at most {MAX_MESSAGE_RECORDS} records, not {}",
@@ -196,6 +196,7 @@ impl Writer {
         }
         self.waiting_bytes += waiting.bytes;
         self.waiting.push_back(waiting);
+        let now_ms = self.lease.now_ms();
         for (partition, record) in accepted {
             let headers = headers_of(&record);
             let outgoing = Outgoing {
@@ -213,7 +214,6 @@ impl Writer {
         &mut self,
         expected: i64,
         records: &[OutgoingRecord],
-        now_ms: i64,
     ) -> Result<(), Status> {
         let about = About::topic(&self.topic);
         for record in records {
@@ -225,7 +225,7 @@ impl Writer {
             return Err(refused(ResponseError::PolicyViolation, message, about));
         }
         let headers: Vec<_> = records.iter().map(headers_of).collect();
-        let records = records.iter().zip(&headers);
+        let (records, now_ms) = (records.iter().zip(&headers), self.lease.now_ms());
         let records: Vec<_> = records
             .map(|(record, headers)| outgoing(record, headers, now_ms))
             .collect();

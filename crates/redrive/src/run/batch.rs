@@ -189,7 +189,7 @@ async fn produce(
             key: job.record.key.as_deref(),
             value: job.record.value.as_deref(),
             headers: &job.record.headers,
-            timestamp_ms: dlog_storage::system_time_ms(),
+            timestamp_ms: producer.client().now_ms(),
             partition: Some(*partition),
         };
         producer.send(record).await?;

@@ -78,7 +78,7 @@ impl Writer {
         };
         let records: Vec<_> = records
             .iter()
-            .map(|(key, value)| outgoing(key, value.as_deref()))
+            .map(|(key, value)| outgoing(&producer, key, value.as_deref()))
             .collect();
         let outcome = producer.append_at(view.end, &records).await?;
         self.producer = Some((view.topic, producer));
@@ -104,10 +104,8 @@ impl Writer {
             .await?;
         let mut producer = Producer::new(client, NAME, config).await?;
         for _ in 0..MAX_PROBES {
-            match producer
-                .append_at(i64::MAX, &[outgoing(IGNORED_KEY, None)])
-                .await
-            {
+            let probe = outgoing(&producer, IGNORED_KEY, None);
+            match producer.append_at(i64::MAX, &[probe]).await {
                 Ok(Conditional::Refused { .. }) => return Ok(producer),
                 Ok(Conditional::Written) | Err(ClientError::Usage(_)) => {
                     tokio::time::sleep(PROBE_DELAY).await;
@@ -123,11 +121,11 @@ impl Writer {
     }
 }
 
-fn outgoing<'a>(key: &'a [u8], value: Option<&'a [u8]>) -> Outgoing<'a> {
+fn outgoing<'a>(producer: &Producer, key: &'a [u8], value: Option<&'a [u8]>) -> Outgoing<'a> {
     Outgoing {
         key: Some(key),
         value,
-        timestamp_ms: dlog_storage::system_time_ms(),
+        timestamp_ms: producer.client().now_ms(),
         partition: Some(0),
         ..Outgoing::default()
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use dlog_client::ClientConfig;
+use dlog_client::{ClientClock, ClientConfig};
 use dlog_env::Net;
 use dlog_security::act_for::ActFor;
+use dlog_storage::Clock;
 
 /// Shorter than the default, because clients of these ports cannot try another node while this one waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,10 +21,17 @@ pub struct PortClients {
 
 impl PortClients {
     /// `kafka` is this node's first address for clients. `inside` is the network inside this process, and this node's address there.
-    pub fn new(client_id: &str, node: i32, kafka: String, inside: (Net, String)) -> Self {
+    pub fn new(
+        client_id: &str,
+        node: i32,
+        kafka: String,
+        inside: (Net, String),
+        clock: &Clock,
+    ) -> Self {
         let config = |address: String| ClientConfig {
             client_id: client_id.to_owned(),
             timeout: TIMEOUT,
+            clock: ClientClock(clock.clone()),
             own: Some((node, address.clone())),
             ..ClientConfig::new(address)
         };

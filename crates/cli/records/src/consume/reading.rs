@@ -285,7 +285,7 @@ impl Reading<'_> {
         if partitions.is_empty() {
             return Ok(());
         }
-        let later = from.from_now_on();
+        let later = from.from_now_on(&self.client);
         let committed = !self.arguments.uncommitted;
         let at = |place| {
             self.client

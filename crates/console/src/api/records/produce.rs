@@ -15,7 +15,6 @@ use super::encoding::{ChosenSchema, Encoder, bytes_of};
 use super::holders::{self, Holders};
 use crate::api::caller::{Caller, Changer};
 use crate::api::error::{ApiError, Result};
-use crate::api::now_ms;
 use crate::api::wire::{Body, InPath, Long, check_count, check_name};
 
 /// Limit of records in a request.
@@ -224,7 +223,7 @@ async fn send(
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &record.headers,
-            timestamp_ms: now_ms(),
+            timestamp_ms: producer.client().now_ms(),
             partition: record.partition,
         };
         producer.send(outgoing).await?;

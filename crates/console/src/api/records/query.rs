@@ -22,7 +22,6 @@ use super::scan::Scan;
 use super::shown::Record;
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, Result};
-use crate::api::now_ms;
 use crate::api::wire::{Body, InPath, Long, check_count};
 
 /// Limit of records in an answer.
@@ -113,7 +112,7 @@ pub(in crate::api) async fn query(
         .map(|key| likely_partitions(key, count))
         .unwrap_or_default();
     let partitions = query.choose(&topic, &first)?;
-    let mut cursor = query.cursor(&topic, &partitions)?;
+    let mut cursor = query.cursor(&topic, &partitions, caller.node().now_ms())?;
     caller.check_quota(Quota::Fetch)?;
     let place = caller
         .api
@@ -207,11 +206,16 @@ impl RecordQuery {
     }
 
     /// The cursor of the request, or a new one. A live tail reads a new partition from its beginning.
-    fn cursor(&self, topic: &TopicImage, partitions: &BTreeSet<i32>) -> Result<Cursor> {
+    fn cursor(
+        &self,
+        topic: &TopicImage,
+        partitions: &BTreeSet<i32>,
+        now_ms: i64,
+    ) -> Result<Cursor> {
         let Some(text) = &self.cursor else {
             return Ok(Cursor {
                 topic: topic.id,
-                began_ms: now_ms(),
+                began_ms: now_ms,
                 has_failed: false,
                 total: 0,
                 unknown: partitions.iter().copied().collect(),

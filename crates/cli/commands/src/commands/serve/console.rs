@@ -79,6 +79,10 @@ impl Node for ThisNode {
         &self.info
     }
 
+    fn now_ms(&self) -> i64 {
+        self.broker.now_ms()
+    }
+
     fn cluster_name(&self) -> Option<String> {
         let name = self.broker.settings().server.cluster_name.clone();
         name.filter(|name| !name.is_empty())
