@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_storage::record::{BatchBuilder, Compression, Header};
+use dlog_storage::system_time_ms;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, InitProducerIdRequest, ProducerId};
 use tokio::task::{JoinError, JoinSet};
@@ -74,7 +75,7 @@ impl Default for ProducerConfig {
 }
 
 /// A record to send.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Outgoing<'a> {
     /// Key.
     pub key: Option<&'a [u8]>,
@@ -82,10 +83,22 @@ pub struct Outgoing<'a> {
     pub value: Option<&'a [u8]>,
     /// Headers.
     pub headers: &'a [Header],
-    /// Unix ms.
+    /// Unix ms. The default is the current time of the system clock.
     pub timestamp_ms: i64,
     /// Partition. With `None` the key determines it; without a key the producer chooses one.
     pub partition: Option<i32>,
+}
+
+impl Default for Outgoing<'_> {
+    fn default() -> Self {
+        Self {
+            key: None,
+            value: None,
+            headers: &[],
+            timestamp_ms: system_time_ms(),
+            partition: None,
+        }
+    }
 }
 
 impl Outgoing<'_> {

@@ -530,3 +530,10 @@ async fn a_request_is_repeated_while_the_leader_has_old_metadata() {
     let offsets = client.offsets(TOPIC, &[0], Position::End, false).await;
     assert_eq!(offsets.unwrap()[&0], 10);
 }
+
+#[test]
+fn a_record_has_the_current_time_by_default() {
+    let before_ms = dlog_storage::system_time_ms();
+    let timestamp_ms = Outgoing::default().timestamp_ms;
+    assert!((before_ms..=dlog_storage::system_time_ms()).contains(&timestamp_ms));
+}
