@@ -40,7 +40,7 @@ public class Tickets {
         while (true) {
             long expected = catchUp();
             var event = new ProducerRecord<>(log.topic(), log.partition(), buyer, String.valueOf(sold + 1));
-            event.headers().add("dlog-expected-offset", String.valueOf(expected).getBytes());
+            event.headers().add("dlog-expected-offset", (log.topic() + ":" + expected).getBytes());
             try {
                 producer.send(event).get();
                 return sold + 1;

@@ -18,6 +18,7 @@ import (
 
 type tickets struct {
 	client *kgo.Client
+	topic  string
 	sold   int
 	next   int64
 }
@@ -36,7 +37,7 @@ func (t *tickets) sell(buyer string) int {
 	for {
 		ticket, expected := t.sold+1, t.next
 		event := kgo.KeyStringRecord(buyer, strconv.Itoa(ticket))
-		event.Headers = []kgo.RecordHeader{{Key: "dlog-expected-offset", Value: fmt.Append(nil, expected)}}
+		event.Headers = []kgo.RecordHeader{{Key: "dlog-expected-offset", Value: fmt.Appendf(nil, "%s:%d", t.topic, expected)}}
 		err := t.client.ProduceSync(context.Background(), event).FirstErr()
 		// InvalidRecord means that another seller was faster.
 		if err != nil && !errors.Is(err, kerr.InvalidRecord) {
@@ -63,7 +64,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	seller := tickets{client: client}
+	seller := tickets{client: client, topic: topic}
 	for buyers := bufio.NewScanner(os.Stdin); buyers.Scan(); {
 		fmt.Println("ticket", seller.sell(buyers.Text()), buyers.Text())
 	}

@@ -32,7 +32,7 @@ class Tickets:
         errors: list[KafkaError | None] = []
         while True:
             ticket = self.sold + 1
-            headers: dict[str, str | bytes | None] = {"dlog-expected-offset": str(self.end)}
+            headers: dict[str, str | bytes | None] = {"dlog-expected-offset": f"{self.topic}:{self.end}"}
             self.producer.produce(self.topic, str(ticket), buyer, 0, headers=headers, on_delivery=lambda error, _: errors.append(error))
             self.producer.flush()
             # INVALID_RECORD means that another seller was faster.

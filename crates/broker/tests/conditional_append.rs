@@ -1,7 +1,7 @@
 //! Appends at an expected offset (`dlog.append.condition`).
 
 use bytes::Bytes;
-use dlog_storage::record::{BatchBuilder, Compression, condition};
+use dlog_storage::record::{BatchBuilder, Compression, Header, condition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use uuid::Uuid;
@@ -16,7 +16,11 @@ const TOPIC: i8 = 2;
 
 /// A batch whose first record has the header.
 fn at(builder: BatchBuilder, expected: i64, values: &[&str]) -> Bytes {
-    let (mut builder, mut headers) = (builder, vec![condition::header(expected)]);
+    with(builder, condition::header("t", expected), values)
+}
+
+fn with(builder: BatchBuilder, header: Header, values: &[&str]) -> Bytes {
+    let (mut builder, mut headers) = (builder, vec![header]);
     for value in values {
         let headers = std::mem::take(&mut headers);
         builder
@@ -37,18 +41,26 @@ async fn send(client: &mut Client, batch: Bytes) -> Result<i64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_setting_decides_whether_the_header_is_ignored_optional_or_required() {
+async fn the_setting_decides_whether_the_header_is_rejected_optional_or_required() {
     let server = start().await;
     let client = &mut server.client().await;
     let plain = BatchBuilder::new;
     client.topic("t").await;
-    assert_eq!(send(client, at(plain(), 9, &["ignored"])).await, Ok(0));
+    let bare = |expected, value| with(plain(), condition::bare_header(expected), &[value]);
+    let forwarded = |value| with(plain(), condition::header("other", 9), &[value]);
+    let named = send(client, at(plain(), 0, &["x"])).await.unwrap_err();
+    assert!(named.contains("has no dlog.append.condition"), "{named}");
+    assert_eq!(send(client, bare(9, "ignored")).await, Ok(0));
 
     client.alter(TOPIC, "t", SETTING, "optional").await;
-    assert_eq!(send(client, batch(&["without"])).await, Ok(1));
+    assert_eq!(send(client, forwarded("without")).await, Ok(1));
     for wrong in [0, 1, 3, i64::MAX] {
         let message = format!("the batch expects offset {wrong}, but the log ends at 2");
-        assert_eq!(send(client, at(plain(), wrong, &["x"])).await, Err(message));
+        assert_eq!(
+            send(client, at(plain(), wrong, &["x"])).await,
+            Err(message.clone())
+        );
+        assert_eq!(send(client, bare(wrong, "x")).await, Err(message));
     }
     assert_eq!(send(client, at(plain(), 2, &["a", "b"])).await, Ok(2));
 
@@ -58,6 +70,7 @@ async fn the_setting_decides_whether_the_header_is_ignored_optional_or_required(
         missing.contains("needs the header dlog-expected-offset"),
         "{missing}"
     );
+    assert_eq!(send(client, forwarded("x")).await, Err(missing));
     let malformed = send(client, at(plain(), -1, &["x"])).await.unwrap_err();
     assert!(malformed.contains("decimal number"), "{malformed}");
     let stored = records(client.fetch("t", 0, 0).await);

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dlog_client::{
-    Client, ClientConfig, ClientError, Consumer, ConsumerConfig, Outgoing, Position, Producer,
-    ProducerConfig,
+    Client, ClientConfig, ClientError, Conditional, Consumer, ConsumerConfig, Outgoing, Position,
+    Producer, ProducerConfig,
 };
 use dlog_storage::record::Batch;
 use kafka_protocol::ResponseError;
@@ -336,7 +336,13 @@ impl Partition {
 }
 
 fn answer(code: i16, version: i16) -> Option<Bytes> {
-    let slot = PartitionProduceResponse::default().with_error_code(code);
+    answer_with(
+        PartitionProduceResponse::default().with_error_code(code),
+        version,
+    )
+}
+
+fn answer_with(slot: PartitionProduceResponse, version: i16) -> Option<Bytes> {
     let topic = TopicProduceResponse::default()
         .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
         .with_partition_responses(vec![slot]);
@@ -536,4 +542,49 @@ fn a_record_has_the_current_time_by_default() {
     let before_ms = dlog_storage::system_time_ms();
     let timestamp_ms = Outgoing::default().timestamp_ms;
     assert!((before_ms..=dlog_storage::system_time_ms()).contains(&timestamp_ms));
+}
+
+#[tokio::test]
+async fn a_conditional_append_falls_back_to_the_bare_header_only_for_an_earlier_release() {
+    let earlier = "the header dlog-expected-offset must be a decimal number as text, such as 42";
+    let off = "the header dlog-expected-offset names t, but the topic has no dlog.append.condition";
+    for (message, expected) in [(earlier, &["t:0", "0"][..]), (off, &["t:0"])] {
+        let sent = Arc::new(Mutex::new(Vec::new()));
+        let received = sent.clone();
+        let address = mostly_sound(move |api, version, mut body| match api {
+            ApiKey::InitProducerId => Some(encoded(
+                &InitProducerIdResponse::default().with_producer_id(ProducerId(1)),
+                version,
+            )),
+            ApiKey::Produce => {
+                let mut request = ProduceRequest::decode(&mut body, version).unwrap();
+                let bytes = request.topic_data[0].partition_data[0].records.take();
+                let batch = Batch::from_bytes(bytes.unwrap()).unwrap();
+                let mut record = batch.records().unwrap().next().unwrap().unwrap();
+                let value = record.headers.remove(0).value.unwrap();
+                received.lock().unwrap().push(value.clone());
+                if value == "0" {
+                    return Some(answer(0, version));
+                }
+                let slot = PartitionProduceResponse::default()
+                    .with_error_code(ResponseError::InvalidRecord.code())
+                    .with_error_message(Some(StrBytes::from_static_str(message)));
+                Some(answer_with(slot, version))
+            }
+            _ => None,
+        })
+        .await;
+        let client = Client::connect(config(&address)).await.unwrap();
+        let mut producer = Producer::new(client, TOPIC, ProducerConfig::default())
+            .await
+            .unwrap();
+        match producer.append_at(0, &[Outgoing::default()]).await {
+            Ok(outcome) => assert_eq!((outcome, message), (Conditional::Written, earlier)),
+            Err(error) => assert!(
+                message == off && matches!(error, ClientError::Usage(_)),
+                "{error}"
+            ),
+        }
+        assert_eq!(*sent.lock().unwrap(), expected);
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dlog_client::partitioner::Partitioner;
 use dlog_client::{Client, ClientError};
-use dlog_storage::record::Record;
+use dlog_storage::record::{Record, condition};
 
 use crate::claims::LetterId;
 use crate::history;
@@ -111,6 +111,8 @@ impl JobBuilder {
         let headers = &mut record.headers;
         let has_delay_removed = headers.iter().any(|it| is_delay(&it.key));
         headers.retain(|it| !is_failure_header(&it.key) && !is_delay(&it.key));
+        // The source topic would reject the offset that the original record expected.
+        headers.retain(|it| it.key != condition::EXPECTED_OFFSET);
         Ok(Job {
             letter,
             record,

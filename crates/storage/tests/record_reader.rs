@@ -26,7 +26,12 @@ fn plain() -> Batch {
         let pushed = match at {
             500 => builder.push(time_ms, Some(&large), None, &[]),
             1_500 => builder.push(time_ms, None, Some(&large), &[]),
-            2_500 => builder.push(time_ms, None, None, &[header.clone(), condition::header(1)]),
+            2_500 => builder.push(
+                time_ms,
+                None,
+                None,
+                &[header.clone(), condition::bare_header(1)],
+            ),
             _ => builder.push(time_ms, Some(&small[..at % 9]), Some(small), &[]),
         };
         pushed.unwrap();

@@ -1,6 +1,6 @@
 //! Appends that happen only at an expected offset, in topics with `dlog.append.condition`.
 
-use dlog_storage::record::{BatchBuilder, RecordError, condition};
+use dlog_storage::record::{BatchBuilder, Header, RecordError, condition};
 use kafka_protocol::ResponseError;
 
 use super::{Outgoing, Producer};
@@ -23,7 +23,8 @@ impl Producer {
     /// Writes records of one partition as one batch, but only if the first one gets the offset `expected`. Earlier records are
     /// flushed first. The producer can be used again after each result.
     ///
-    /// A topic without `dlog.append.condition` writes the records at any offset. That is reported as an error.
+    /// A topic without `dlog.append.condition` rejects the records. On a broker of 0.4.0 or earlier it writes them at any
+    /// offset, which is reported as an error too.
     ///
     /// # Errors
     /// [`ClientError::Uncertain`] if the records may be written or not; each error of [`Producer::flush`].
@@ -42,15 +43,18 @@ impl Producer {
         }
         let partition = self.only_partition(records)?;
         self.flush().await?;
-        let batch = self.conditional_batch(expected, records).map_err(usage)?;
-        // If the future is dropped, the next batch gets a new identity.
-        let identity = self.gathering_of(partition).identity.take();
-        let mut sending = self.sending(partition, identity, false);
-        sending.is_resumable = false;
-        let result = sending.deliver_whole(batch, records.len()).await;
-        // A delayed attempt must not have the sequence number of another batch.
-        if !matches!(result, Err(ClientError::Uncertain { .. })) {
-            self.gathering_of(partition).identity = sending.identity;
+        let header = condition::header(&self.topic, expected);
+        let mut result = self.deliver_with(header, partition, records).await;
+        // An earlier release rejects that form only in a topic with conditions, which therefore checks the bare one.
+        if is_rejected_with(&result, condition::ONLY_BARE_FORM) {
+            let header = condition::bare_header(expected);
+            result = self.deliver_with(header, partition, records).await;
+        }
+        if is_rejected_with(&result, condition::NOT_ENABLED) {
+            return Err(usage(format!(
+                "nothing was written: the topic {} has no dlog.append.condition",
+                self.topic
+            )));
         }
         match result {
             Ok(offset) if offset == expected || offset < 0 => Ok(Conditional::Written),
@@ -63,6 +67,26 @@ impl Producer {
                 None => Err(error),
             },
         }
+    }
+
+    /// Sends the records as one batch with this condition, and returns its offset.
+    async fn deliver_with(
+        &mut self,
+        condition: Header,
+        partition: i32,
+        records: &[Outgoing<'_>],
+    ) -> Result<i64> {
+        let batch = self.conditional_batch(condition, records).map_err(usage)?;
+        // If the future is dropped, the next batch gets a new identity.
+        let identity = self.gathering_of(partition).identity.take();
+        let mut sending = self.sending(partition, identity, false);
+        sending.is_resumable = false;
+        let result = sending.deliver_whole(batch, records.len()).await;
+        // A delayed attempt must not have the sequence number of another batch.
+        if !matches!(result, Err(ClientError::Uncertain { .. })) {
+            self.gathering_of(partition).identity = sending.identity;
+        }
+        result
     }
 
     fn only_partition(&self, records: &[Outgoing<'_>]) -> Result<i32> {
@@ -90,12 +114,12 @@ impl Producer {
 
     fn conditional_batch(
         &self,
-        expected: i64,
+        condition: Header,
         records: &[Outgoing<'_>],
     ) -> Result<bytes::Bytes, RecordError> {
         let (codec, level) = (self.config.compression, self.config.compression_level);
         let mut builder = BatchBuilder::new().compression(codec, level);
-        let mut own = Some(condition::header(expected));
+        let mut own = Some(condition);
         for record in records {
             // Records that were read from a topic have the conditions of their own appends.
             let given = record.headers.iter();
@@ -105,6 +129,11 @@ impl Producer {
         }
         builder.build()
     }
+}
+
+/// Whether the batch was certainly not written, for the reason with which the broker's message ends.
+fn is_rejected_with(result: &Result<i64>, reason: &str) -> bool {
+    matches!(result, Err(ClientError::Refused { message: Some(message), .. }) if message.ends_with(reason))
 }
 
 /// The end of the log, if the broker has refused the expected offset. That refusal is final, also after attempts without an answer.

@@ -201,7 +201,13 @@ impl Appender<'_> {
         let batch = if settings.schema_checks.is_on() {
             self.clearance.verdicts.of(place)?
         } else {
-            check_batch(records, self.ctx.version, settings, self.now_ms)?
+            check_batch(
+                records,
+                self.ctx.version,
+                &topic.hosted.name,
+                settings,
+                self.now_ms,
+            )?
         };
         let (bytes, records) = (batch.bytes.len(), batch.records);
         self.admit(bytes).map_err(disk_full)?;

@@ -111,6 +111,7 @@ pub(super) struct Checked {
 pub(super) fn check(
     records: Option<Bytes>,
     version: i16,
+    topic: &str,
     settings: &TopicSettings,
     now_ms: i64,
 ) -> Result<Checked, BatchRefusal> {
@@ -143,7 +144,7 @@ pub(super) fn check(
             if !facts.violations.is_empty() {
                 return Err(BatchRefusal::of_records(facts.violations));
             }
-            let expected_offset = expected_offset(reader, facts.has_condition, settings)?;
+            let expected_offset = expected_offset(reader, facts.has_condition, topic, settings)?;
             let bytes = match settings.compression {
                 Some(wanted) if wanted != codec => {
                     block_in_place(|| recompressed(reader, wanted, settings, now_ms))?
@@ -159,28 +160,27 @@ pub(super) fn check(
     })
 }
 
-/// The condition of a batch, in a topic that has conditions.
+/// The offset that the batch expects. `has_header` says whether any record has the header.
 fn expected_offset(
     reader: &mut RecordReader<'_>,
-    has_condition: bool,
+    has_header: bool,
+    topic: &str,
     settings: &TopicSettings,
 ) -> Result<Option<i64>, BatchRefusal> {
     let invalid = |message: &str| Err(BatchRefusal::new(ResponseError::InvalidRecord, message));
-    if settings.condition == AppendCondition::Off {
-        return Ok(None);
-    }
+    let has_conditions = settings.condition != AppendCondition::Off;
     // A later commit would add records below an offset up to which another writer has read.
-    if reader.header().is_transactional() {
+    if has_conditions && reader.header().is_transactional() {
         return invalid("a topic with dlog.append.condition does not support transactions");
     }
-    let expected = if has_condition {
-        condition::expected_offset(reader)?
+    let expected = if has_header {
+        condition::expected_offset(reader, topic, has_conditions)?
     } else {
         None
     };
     if expected.is_none() && settings.condition == AppendCondition::Required {
         return invalid(&format!(
-            "the topic has dlog.append.condition=required: the first record of each batch needs the header {}",
+            "the topic has dlog.append.condition=required: the first record of each batch needs the header {} with the value {topic}:OFFSET",
             condition::EXPECTED_OFFSET
         ));
     }
@@ -319,7 +319,7 @@ mod tests {
         let batch = builder.build().unwrap();
         for codec in ["producer", "lz4"] {
             let settings = topic("compression.type", codec);
-            let checked = check(Some(batch.clone()), 9, &settings, 0).unwrap();
+            let checked = check(Some(batch.clone()), 9, "t", &settings, 0).unwrap();
             assert_eq!(checked.bytes.as_ptr(), batch.as_ptr());
         }
     }

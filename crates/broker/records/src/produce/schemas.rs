@@ -78,7 +78,13 @@ async fn verdict(
 ) -> Result<Checked, BatchRefusal> {
     let settings = topic.settings.load_full();
     let turn = ctx.state.unpacked_batches.reserve().await;
-    let checked = check_batch(records, ctx.version, &settings, ctx.state.now_ms())?;
+    let checked = check_batch(
+        records,
+        ctx.version,
+        &topic.name,
+        &settings,
+        ctx.state.now_ms(),
+    )?;
     drop(turn);
     let batch = Batch::from_bytes(checked.bytes.clone())?;
     let registry = ctx.state.registry.get();

@@ -59,7 +59,7 @@ pub(super) async fn produce(
     Ok(ExitCode::from(CONFLICT))
 }
 
-/// Fails if the topic has no `dlog.append.condition`. Without DESCRIBE_CONFIGS, the command detects that only after the write.
+/// Fails if the topic has no `dlog.append.condition`. A broker of 0.4.0 would write the records unchecked.
 async fn check_topic(client: &Client, topic: &str) -> Result<()> {
     let settings = match client.settings(ConfigResource::Topic(topic)).await {
         Err(error) if error.response_error() == Some(ResponseError::TopicAuthorizationFailed) => {
