@@ -222,8 +222,8 @@ settings! {
     /// compaction then removes it.
     delete_retention_ms: i64 = ("delete.retention.ms", Some("86400000"), AtLeast(0), Some("log.cleaner.delete.retention.ms"));
 
-    /// Conditional append. With `optional`, a batch may specify its expected offset in the dlog-expected-offset header
-    /// of its first record; with `required`, it must. In both modes, the topic rejects transactions.
+    /// Conditional append. With `optional`, a batch may specify its expected offset as TOPIC:OFFSET in the
+    /// dlog-expected-offset header of its first record; with `required`, it must. In both modes, the topic rejects transactions.
     dlog_append_condition: String = ("dlog.append.condition", Some("off"), OneOf(&["off", "optional", "required"]), None);
 
     /// The topic's flush policy: `always`, `messages:N`, `interval:Tms` or `os`, as for log.flush. `default` follows
