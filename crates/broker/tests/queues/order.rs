@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use dlog_broker::observe::admin::{Question, Reply};
 use dlog_objects::SimFaults;
+use dlog_storage::AppendMode;
 use dlog_storage::record::{BatchBuilder, Compression, crc32c};
 use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
 
@@ -158,10 +159,15 @@ async fn an_unreadable_batch_is_delivered_alone() {
     damaged[61..].fill(0xff);
     let crc = crc32c(&damaged[21..]);
     damaged[17..21].copy_from_slice(&crc.to_be_bytes());
-    assert_eq!(
-        queue.client.produce("jobs", 0, damaged.into()).await.error,
-        0
-    );
+    // Produce rejects such a batch, but earlier releases have stored it.
+    let partitions = &queue.server.broker.state().partitions;
+    let partition = partitions.partition("jobs", 0).unwrap();
+    let mode = AppendMode::Leader {
+        leader_epoch: partition.leader_epoch(),
+        log_append_time: None,
+    };
+    let log = partition.log().unwrap();
+    log.append_batches(damaged.into(), mode).unwrap();
     queue.produce("b").await;
     let mut member = queue.member("a").await;
     for (first, last) in [(0, 0), (1, 2), (3, 3)] {
