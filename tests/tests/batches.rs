@@ -94,15 +94,18 @@ fn assert_bounded(
     connections: usize,
     work: impl Fn(&mut Connection) + Sync,
 ) {
-    let all = (0..connections).map(|_| Connection::open(server.kafka).unwrap());
-    let (all, work) = (Vec::from_iter(all), &work);
-    thread::scope(|scope| {
-        for mut connection in all {
-            scope.spawn(move || work(&mut connection));
-        }
-    });
-    let peak = server.peak_resident_bytes().unwrap();
-    assert!(peak <= MAX_PEAK_BYTES, "{what}: {} MiB", peak >> 20);
+    let work = &work;
+    // Two connections come first, so that a server without a bound fails before it exhausts the machine.
+    for count in [connections.min(2), connections] {
+        let all = Vec::from_iter((0..count).map(|_| Connection::open(server.kafka).unwrap()));
+        thread::scope(|scope| {
+            for mut connection in all {
+                scope.spawn(move || work(&mut connection));
+            }
+        });
+        let peak = server.peak_resident_bytes().unwrap();
+        assert!(peak <= MAX_PEAK_BYTES, "{what}: {} MiB", peak >> 20);
+    }
 }
 
 #[test]
