@@ -240,7 +240,9 @@ fn the_last_records_are_counted_and_not_their_offsets() {
     cli.run(&[&load[..], &["--commit-ms", "10"]].concat())
         .unwrap();
     let lines = |args: &[&str]| {
-        let read = cli.run(&[&["consume", "t", "--template", "%o\\n"], args].concat());
+        // The markers of the last transaction may still be on their way.
+        let consume = ["consume", "t", "--uncommitted", "--template", "%o\\n"];
+        let read = cli.run(&[&consume[..], args].concat());
         read.unwrap().lines().map(str::to_owned).collect::<Vec<_>>()
     };
     let all = lines(&["--from", "beginning"]);
