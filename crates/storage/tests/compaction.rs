@@ -89,6 +89,12 @@ fn check(log: &Log, written: &Written, what: &str) -> Written {
         assert_eq!(Some(record), written.get(offset), "{what}: offset {offset}");
     }
     assert_eq!(view(&found), view(written), "{what}: the view by key");
+    for (offset, _) in written.iter().filter(|(_, (key, _))| key.is_none()) {
+        assert!(
+            found.contains_key(offset),
+            "{what}: the record without a key at {offset} is lost"
+        );
+    }
     assert_eq!(log.log_end_offset(), written.len() as i64, "{what}");
     // Every offset leads to itself or to what follows it, on both ways of reading.
     let offsets: Vec<_> = found.keys().copied().collect();
@@ -250,9 +256,7 @@ fn assert_compacted(log: &Log, found: &Written, _now_ms: i64, what: &str) {
     let before = log.compacted_before();
     let mut newest = BTreeMap::new();
     for (offset, (key, _)) in found.range(..before) {
-        let key = key
-            .as_ref()
-            .unwrap_or_else(|| panic!("{what}: offset {offset} has no key"));
+        let Some(key) = key else { continue };
         let other = newest.insert(key.clone(), *offset);
         assert_eq!(other, None, "{what}: {key:?} twice, the second at {offset}");
     }

@@ -6,7 +6,8 @@
 //! batch of each producer is kept, if necessary without records, because its header has the producer's last
 //! sequence number. So is, other than in Kafka, the first batch of each leader epoch: a replica that copies the log learns
 //! from it where the epoch began. With a later start it would agree to records of another replica that were never
-//! committed.
+//! committed. Unlike Kafka, compaction also keeps records without a key, which predate the cleanup policy: no later record
+//! replaces them.
 //!
 //! Invariant: a tombstone is removed only after all older values of its key were, or they would come back.
 //! So only tombstones whose keys are in this run's map get a horizon.
@@ -85,17 +86,18 @@ impl Rules<'_> {
         header.last_offset() >= self.mapped.end
     }
 
-    /// Whether to keep a record from a batch with this delete horizon. `is_newest` comes from the map.
+    /// Whether to keep a record from a batch with this delete horizon. `is_newest` comes from the map, and is `None` for
+    /// a record without a key.
     pub(crate) fn keeps(
         &self,
         offset: i64,
-        is_newest: bool,
+        is_newest: Option<bool>,
         has_value: bool,
         horizon_ms: Option<i64>,
     ) -> bool {
-        if offset >= self.mapped.end {
+        let Some(is_newest) = is_newest.filter(|_| offset < self.mapped.end) else {
             return true;
-        }
+        };
         if is_newest && !has_value && self.has_expired(horizon_ms) {
             self.note_deleted(offset);
             return false;

@@ -405,6 +405,7 @@ fn select(
     reader.select(|record| {
         // There is one for each record.
         let is_newest = are_newest.next().is_some_and(|is_newest| *is_newest);
+        let is_newest = record.has_key.then_some(is_newest);
         rules.keeps(record.offset, is_newest, record.has_value, horizon_ms)
     })
 }

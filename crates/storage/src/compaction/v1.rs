@@ -46,7 +46,8 @@ impl<'a> Packer<'a> {
     ) -> Result<(), RecordError> {
         let message = v1::decode(&Bytes::copy_from_slice(bytes))?;
         report.records_read += 1;
-        let is_newest = self.rules.map.is_newest((message.key.as_deref(), offset));
+        let key = message.key.as_deref();
+        let is_newest = key.map(|key| self.rules.map.is_newest((Some(key), offset)));
         let has_value = message.value.is_some();
         if !self.rules.keeps(offset, is_newest, has_value, None) {
             return Ok(());
