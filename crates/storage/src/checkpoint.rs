@@ -15,6 +15,7 @@
 //! truncating <1 while a truncation to the recovery point is under way, else 0>
 //! manifest <1 when the manifest lists all segments before that one>
 //! deleted_before <compaction removed tombstones or end markers before this offset>
+//! unchecked_before <the header of a batch before this offset may have a wrong timestamp; without the line, any may>
 //! stream <16 hex digits: the id of the log's entries in the journal; the line is missing if it has none>
 //! offloaded <the log start, if it is before that offset> <the largest timestamp in between>
 //! crc <CRC32C of all above, 8 hex digits>
@@ -35,8 +36,9 @@
 //! Invariants: every byte before (`segment`, `position`) was synced before the file was written; a
 //! truncation writes a checkpoint with `truncating 1` before it removes the first byte, and one with
 //! `truncating 0` before anything is appended; the log start is raised durably before anything below it is
-//! removed; `holes_before` and `deleted_before` are raised durably before compaction replaces a segment. Files of older
-//! versions lack up to seven of the last lines, and older versions ignore them.
+//! removed; `holes_before` and `deleted_before` are raised durably before compaction replaces a segment;
+//! `unchecked_before` is raised durably before an unchecked batch is appended. Files of older versions
+//! lack up to eight of the last lines, and older versions ignore them.
 
 use std::fmt::Write;
 use std::io::IoSlice;
@@ -79,6 +81,8 @@ pub struct Checkpoint {
     /// Compaction removed tombstones or end markers before this offset. A replica with only older records could not learn from
     /// this log which keys were deleted and which transactions ended. Never above `holes_before`.
     pub deleted_before: i64,
+    /// See [`LogCore::unchecked_before`](crate::LogCore::unchecked_before). A value that is too large only costs time.
+    pub unchecked_before: i64,
     /// The records before `log_start` that still belong to the log.
     pub offloaded: Option<Offloaded>,
 }
@@ -115,6 +119,7 @@ impl Default for Checkpoint {
             // An empty manifest lists all segments of a new log.
             has_manifest: true,
             deleted_before: 0,
+            unchecked_before: 0,
             offloaded: None,
         }
     }
@@ -263,11 +268,12 @@ fn encode(checkpoint: &Checkpoint, stream: Option<u64>) -> String {
         truncating,
         has_manifest,
         deleted_before,
+        unchecked_before,
         offloaded,
     } = checkpoint;
     let snapshot = snapshot.unwrap_or(-1);
     let mut text = format!(
-        "{MAGIC}\nrecovery_point {recovery_point}\nsegment {segment}\nposition {position}\nlog_start {log_start}\nsnapshot {snapshot}\nclean {}\nholes_before {holes_before}\ncompacted_before {compacted_before}\ntruncating {}\nmanifest {}\ndeleted_before {deleted_before}\n",
+        "{MAGIC}\nrecovery_point {recovery_point}\nsegment {segment}\nposition {position}\nlog_start {log_start}\nsnapshot {snapshot}\nclean {}\nholes_before {holes_before}\ncompacted_before {compacted_before}\ntruncating {}\nmanifest {}\ndeleted_before {deleted_before}\nunchecked_before {unchecked_before}\n",
         u8::from(*clean),
         u8::from(*truncating),
         u8::from(*has_manifest)
@@ -323,11 +329,14 @@ fn decode(bytes: &[u8]) -> Option<(Checkpoint, Option<u64>)> {
         truncating: field("truncating") == Some(1),
         has_manifest: field("manifest") == Some(1),
         deleted_before: field("deleted_before").unwrap_or(0),
+        unchecked_before: i64::MAX,
         offloaded: None,
     };
     let mut stream = None;
     for line in lines {
-        if let Some(digits) = line.strip_prefix("stream ") {
+        if let Some(offset) = line.strip_prefix("unchecked_before ") {
+            checkpoint.unchecked_before = offset.parse().ok()?;
+        } else if let Some(digits) = line.strip_prefix("stream ") {
             stream = Some(u64::from_str_radix(digits, 16).ok()?);
         } else if let Some(numbers) = line.strip_prefix("offloaded ") {
             let (start, max_ms) = numbers.split_once(' ')?;
@@ -362,6 +371,7 @@ mod tests {
             truncating: true,
             has_manifest: true,
             deleted_before: 6,
+            unchecked_before: 5,
             offloaded: Some(Offloaded {
                 start: 1,
                 max_timestamp_ms: 8,

@@ -133,6 +133,8 @@ pub struct LogConfig {
     /// Keep the state of at most this many idempotent producers. Beyond that, those that are idle for
     /// longest and have no open transaction are forgotten. 0 keeps all until they expire.
     pub max_producers: u32,
+    /// Largest decompressed size of a batch that a search by time decodes, in bytes (`max.decompressed.message.bytes`).
+    pub max_decompressed_bytes: usize,
     /// Format of new segments.
     pub format: Format,
     /// Codec of batches that [`crate::LogCore::append`] builds.
@@ -159,6 +161,7 @@ impl Default for LogConfig {
             zero_ahead_bytes: 256 << 10,
             checkpoint_bytes: 64 << 20,
             max_producers: 200_000,
+            max_decompressed_bytes: crate::record::DEFAULT_MAX_UNCOMPRESSED_BYTES,
             format: Format::V2,
             compression: Compression::None,
             timestamp_type: TimestampType::CreateTime,
@@ -167,6 +170,12 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
+    /// The oldest timestamp that has not expired at this time, in Unix ms. `None` if records do not expire.
+    pub fn kept_from_ms(&self, now_ms: i64) -> Option<i64> {
+        let retention_ms = self.retention_ms.filter(|_| self.cleanup.delete)?;
+        Some(now_ms.saturating_sub(retention_ms).max(0))
+    }
+
     /// Age at which the active segment is rolled, in ms. The active segment is never compacted, so it must
     /// be rolled within `max.compaction.lag.ms` (KIP-354).
     pub(crate) fn max_segment_age_ms(&self) -> i64 {

@@ -44,6 +44,18 @@ pub enum StorageError {
         /// The fault that was found there.
         reason: String,
     },
+    /// A batch has a correct checksum, but its records cannot be decoded. Its producer wrote it this way, so all replicas have it.
+    #[error("the batch with offsets {base_offset} to {last_offset} in {dir} cannot be decoded: {source}; the disk is not at fault, and reads can continue at offset {}", last_offset + 1)]
+    Undecodable {
+        /// The directory of the log.
+        dir: PathBuf,
+        /// First offset of the batch.
+        base_offset: i64,
+        /// Last offset of the batch.
+        last_offset: i64,
+        /// The cause.
+        source: RecordError,
+    },
     /// The offset is not (or no longer) in the log.
     #[error("offset {requested} is out of range: the log holds [{start}, {end})")]
     OffsetOutOfRange {

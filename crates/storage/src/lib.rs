@@ -24,6 +24,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod batch_times;
 mod budget;
 pub mod checkpoint;
 mod checksum;
@@ -59,6 +60,7 @@ mod unreadable;
 mod waits;
 mod walk;
 
+pub use batch_times::{MAX_HIDDEN_LEAD_MS, StoredBatch};
 pub use compaction::{
     Candidate, Cleanable, CompactionEnd, CompactionMeter, CompactionOptions, CompactionReport,
     CompactionTimes, HashKey, Unhurried, choose as choose_to_compact,

@@ -38,3 +38,4 @@ mod transaction_model;
 mod transaction_races;
 mod transactions;
 mod truncation;
+mod wrong_headers;

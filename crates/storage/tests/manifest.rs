@@ -155,7 +155,7 @@ fn a_folder_without_a_manifest_gets_one() {
     })
     .unwrap();
     let (opens, _) = count_opens(&disk, || log.apply_retention(2_000).unwrap());
-    assert_eq!(opens, 0);
+    assert_eq!(opens, 1, "the headers of that version are unchecked");
     drop(log);
     disk.remove_file(&paths[5]).unwrap();
     assert!(matches!(open(&disk), Err(StorageError::Damaged { .. })));

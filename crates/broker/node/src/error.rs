@@ -105,6 +105,7 @@ pub fn storage_error_code(error: &StorageError) -> ResponseError {
     match error {
         StorageError::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
         StorageError::Record(error) => record_error_code(error),
+        StorageError::Undecodable { .. } => ResponseError::InvalidRecord,
         StorageError::TooLarge { .. } => ResponseError::RecordListTooLarge,
         StorageError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         // Clients abort the transaction and get a new epoch. For librdkafka, a sequence that is out of order would be fatal.

@@ -250,6 +250,65 @@ async fn lookups_by_time_find_offloaded_records_whose_timestamps_do_not_ascend()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn offloaded_batches_with_wrong_headers_are_found_and_expire_by_their_records() {
+    const DAY_MS: i64 = 86_400_000;
+    let bucket = bucket();
+    let (server, mut client) = with_tiered(&bucket).await;
+    let (log, now_ms) = (log_of(&server, "t"), now_ms());
+    // Each round fills a segment. A young record hides in the second one.
+    let rounds = [
+        [(now_ms - 3 * DAY_MS, -1), (now_ms - 3 * DAY_MS, now_ms)],
+        [
+            (now_ms - 2 * DAY_MS, now_ms - 2 * DAY_MS),
+            (now_ms - 1_000, -1),
+        ],
+    ];
+    for round in rounds {
+        for (time_ms, header_ms) in round {
+            let mut batch = BatchBuilder::new().max_timestamp(header_ms);
+            batch.push(time_ms, None, Some(b"v"), &[]).unwrap();
+            let mode = AppendMode::Leader {
+                leader_epoch: 0,
+                log_append_time: None,
+            };
+            log.append_batches(batch.build().unwrap(), mode).unwrap();
+        }
+        log.expect_unchecked_before(log.log_end_offset()).unwrap();
+        log.flush().unwrap();
+        offload(&server, "t").await;
+    }
+    assert_eq!(listed(&mut client, now_ms - 4 * DAY_MS).await, 0);
+    assert_eq!(listed(&mut client, now_ms - 2 * DAY_MS).await, 2);
+    assert_eq!(listed(&mut client, now_ms - DAY_MS).await, 3);
+    assert_eq!(listed(&mut client, now_ms).await, -1);
+    assert_eq!(listed(&mut client, -3).await, 3);
+
+    let retention_ms = DAY_MS.to_string();
+    client
+        .alter(TOPIC, "t", "retention.ms", &retention_ms)
+        .await;
+    until("the old segment to expire", || log.log_start_offset() > 0).await;
+    let state = server.broker.state();
+    let partition = state.partitions.partition("t", 0).unwrap();
+    let run = |at_ms| {
+        state
+            .remote
+            .apply_retention(&partition, &log, at_ms)
+            .unwrap()
+    };
+    until("the age of the next segment", || {
+        run(now_ms).next_ms == Some(now_ms - 1_000 + DAY_MS + 1)
+    })
+    .await;
+    assert_eq!(log.log_start_offset(), 2);
+    until("the young record to expire", || {
+        run(now_ms + DAY_MS);
+        log.log_start_offset() == 4
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_are_deleted_below_and_above_the_local_start() {
     let bucket = bucket().with("dlog.remote.delete.delay.ms", "2000");
     let (mut server, mut client) = with_offloaded(&bucket).await;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use super::compacted::Comparison;
+use super::reader::RecordTimes;
 use super::retention::Offloaded;
 use super::{Failed, Remote, Session, around, periods};
 
@@ -34,6 +35,7 @@ pub(super) struct Led {
     /// Held by a change, and by the task of an operator.
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) state: Mutex<LedState>,
+    pub(super) record_times: Mutex<RecordTimes>,
 }
 
 /// Times are those of the monotonic clock.
@@ -144,6 +146,7 @@ impl Led {
             is_deleted: false,
             changing: tokio::sync::Mutex::default(),
             state: Mutex::new(led),
+            record_times: Mutex::default(),
         })
     }
 

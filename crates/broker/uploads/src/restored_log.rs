@@ -165,6 +165,8 @@ pub(super) fn prepare_for(
 
 /// Appends committed batches as a follower.
 pub(super) fn append(log: &Log, leader_epoch: i32, batches: Bytes) -> Result<(), StorageError> {
+    // Object storage does not say which release has accepted the batches.
+    log.expect_unchecked_before(i64::MAX)?;
     let appended = log.append_batches(batches, AppendMode::Follower { leader_epoch })?;
     log.advance_high_watermark(appended.last_offset + 1)
         .map(drop)

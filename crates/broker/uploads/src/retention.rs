@@ -1,4 +1,4 @@
-//! Retention and sizes of logs with offloaded records, which the leader takes from the manifest. Nothing here asks the store.
+//! Retention and sizes of logs with offloaded records, which the leader takes from the manifest. Nothing here waits for the store.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -171,16 +171,22 @@ impl Remote {
             delete_offloaded(partition, log)?;
         }
         let offloaded = self.offloaded(partition);
-        let segments: Vec<_> = offloaded.iter().flat_map(Offloaded::segments).collect();
+        let mut segments: Vec<_> = offloaded.iter().flat_map(Offloaded::segments).collect();
         let is_paused = self.is_retention_paused(partition, log, now_ms);
         // No record is too old at time 0, and the limit of the size still applies.
-        let mut report = log.apply_retention_with(&segments, if is_paused { 0 } else { now_ms })?;
+        let expiry_ms = if is_paused { 0 } else { now_ms };
+        let lacks_age =
+            (self.led(partition).zip(offloaded.as_ref())).is_some_and(|(led, offloaded)| {
+                self.correct_ages(&led, &offloaded.manifest, &mut segments, expiry_ms)
+            });
+        let mut report = log.apply_retention_with(&segments, expiry_ms)?;
         let overdue = self.overdue(partition, log, now_ms)?;
         if let Some(led) = self.led(partition) {
             led.state.lock().overdue = overdue;
         }
         let lacks_manifest = partition.leads() && log.has_offloaded() && offloaded.is_none();
-        let again_ms = (overdue.bytes > 0 || lacks_manifest || is_paused).then_some(now_ms);
+        let again_ms =
+            (overdue.bytes > 0 || lacks_manifest || lacks_age || is_paused).then_some(now_ms);
         report.next_ms = [report.next_ms, overdue.next_ms, again_ms]
             .into_iter()
             .flatten()

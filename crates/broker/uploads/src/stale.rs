@@ -245,6 +245,8 @@ pub(super) fn prefix_of(manifest: &Manifest, start: i64) -> OffloadedPrefix {
         log_start: manifest.log_start().max(start),
         local_start: manifest.released_end(),
         max_timestamp_ms: timestamps.max().unwrap_or(-1),
+        // The manifest does not say which release has accepted the batches.
+        is_checked: false,
         epochs: epochs.map(|it| (it.epoch, it.offset)).collect(),
         producers: Vec::new(),
     }

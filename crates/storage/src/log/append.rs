@@ -73,6 +73,9 @@ impl LogCore {
             return Ok(duplicate);
         }
         allowed(&writer)?;
+        if !matches!(mode, AppendMode::Follower { .. }) {
+            self.durability.lower_unchecked(writer.next_offset());
+        }
         writer.append(self.write_parts(), &config, &mut frames, mode)?;
         let appended = self.summary(&frames, mode);
         drop(writer);

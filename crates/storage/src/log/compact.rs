@@ -82,7 +82,12 @@ impl LogCore {
         };
         let clean_bytes = segments.bytes_before(first);
         let mut found = cleanable(clean_bytes, &views, bounds, |at| {
-            let youngest = segments[first + at].max_timestamp()?.timestamp_ms;
+            let segment = &segments[first + at];
+            let mut youngest = segment.max_timestamp()?.timestamp_ms;
+            if self.time_rules().is_unchecked(segment) {
+                // Its headers may hide younger records. Decoding it would be too slow for the metrics that call this.
+                youngest = youngest.max(segment.written_ms()?.unwrap_or(NO_TIMESTAMP));
+            }
             Ok::<_, StorageError>((youngest > NO_TIMESTAMP).then_some(youngest))
         })?;
         if config.max_compaction_lag_ms < i64::MAX {

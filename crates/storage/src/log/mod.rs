@@ -78,6 +78,7 @@ mod snapshots;
 mod spans;
 mod sync;
 mod timeline;
+mod times;
 mod transactions;
 mod trim;
 mod truncate;

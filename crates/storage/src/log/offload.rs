@@ -45,8 +45,10 @@ pub struct OffloadedPrefix {
     pub log_start: i64,
     /// The local start.
     pub local_start: i64,
-    /// No offloaded record has a larger timestamp, in Unix ms.
+    /// No header of an offloaded batch has a larger timestamp, in Unix ms.
     pub max_timestamp_ms: i64,
+    /// Whether the timestamps in these headers are known to be correct; see [`LogCore::unchecked_before`].
+    pub is_checked: bool,
     /// The leader epochs, each with its first offset.
     pub epochs: Vec<(i32, i64)>,
     /// The producer snapshot at the local start, as its file has it. Empty if there are no producers.
@@ -64,7 +66,7 @@ impl LogCore {
         self.offloaded.has_records()
     }
 
-    /// A timestamp that no offloaded record exceeds, in Unix ms. `None` if there are no such records.
+    /// A timestamp that no header of an offloaded batch exceeds, in Unix ms. `None` if there are no such batches.
     pub fn offloaded_max_timestamp(&self) -> Option<i64> {
         self.offloaded.max_timestamp_ms()
     }
@@ -201,6 +203,7 @@ impl LogCore {
             log_start: offloaded.start,
             local_start: checkpoint.log_start,
             max_timestamp_ms: offloaded.max_timestamp_ms,
+            is_checked: self.unchecked_before() <= offloaded.start,
             epochs,
             producers: snapshot.encode(),
         }))
@@ -215,6 +218,9 @@ impl LogCore {
         let state = prefix.state()?;
         let mut checkpoint = self.durability.lock_checkpoint();
         self.context.check_open()?;
+        if !prefix.is_checked {
+            self.durability.raise_unchecked(prefix.local_start);
+        }
         // An empty log ignores epochs and snapshots behind its end. So the two files count only with the last checkpoint.
         self.reset(prefix.log_start, None, &mut checkpoint)?;
         let snapshot = Snapshot {

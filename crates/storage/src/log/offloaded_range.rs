@@ -115,10 +115,21 @@ impl OffloadedRange {
     }
 
     /// The segments that retention counts between the log start and the local start. Each has at least one byte, so that the limit
-    /// of the size passes it.
-    pub(super) fn retention_segments(&self, known: &[OffloadedSegment]) -> Vec<OffloadedSegment> {
+    /// of the size passes it. Before `unchecked_before`, only the owner knows the timestamps.
+    pub(super) fn retention_segments(
+        &self,
+        known: &[OffloadedSegment],
+        unchecked_before: i64,
+    ) -> Vec<OffloadedSegment> {
         let Some(max_ms) = self.max_timestamp_ms() else {
             return Vec::new();
+        };
+        let max_ms_from = |offset| {
+            if offset < unchecked_before {
+                i64::MAX
+            } else {
+                max_ms
+            }
         };
         let (start, local_start) = (self.log_start(), self.local_start());
         let within = known.iter().filter_map(|segment| {
@@ -128,7 +139,7 @@ impl OffloadedRange {
                 base_offset,
                 end_offset,
                 size_bytes: segment.bytes_of(base_offset, end_offset).max(1),
-                max_timestamp_ms: segment.max_timestamp_ms.min(max_ms),
+                max_timestamp_ms: segment.max_timestamp_ms.min(max_ms_from(base_offset)),
             })
         });
         let mut counted: Vec<_> = within.collect();
@@ -137,7 +148,7 @@ impl OffloadedRange {
             base_offset: end,
             end_offset: local_start,
             size_bytes: 1,
-            max_timestamp_ms: max_ms,
+            max_timestamp_ms: max_ms_from(end),
         }));
         debug_assert!(
             counted
@@ -269,10 +280,10 @@ mod tests {
         };
         let known = [segment(0, 5, 50, 100), segment(5, 15, 100, 900)];
         assert_eq!(
-            range(10, 20).retention_segments(&known),
+            range(10, 20).retention_segments(&known, 0),
             [segment(10, 15, 50, 500), segment(15, 20, 1, 500)]
         );
-        assert_eq!(range(10, 10).retention_segments(&known), []);
+        assert_eq!(range(10, 10).retention_segments(&known, 0), []);
     }
 
     #[test]

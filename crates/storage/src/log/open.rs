@@ -779,6 +779,7 @@ impl Recovery<'_> {
             deleted_before: stored
                 .map_or(0, |stored| stored.deleted_before)
                 .min(end.offset),
+            unchecked_before: stored.map_or(i64::MAX, |stored| stored.unchecked_before),
             offloaded: match stored {
                 Some(stored) => stored.offloaded,
                 None => offloaded_range::without_checkpoint(&**self.disk, self.dir, log_start)?,

@@ -1,4 +1,4 @@
-//! Reading: ranges of raw batches for fetches, single records for programs, offsets by timestamp.
+//! Reading: ranges of raw batches for fetches, and single records for programs.
 //!
 //! Readers take a snapshot of the segment list and of the offset they may read up to; they never wait for
 //! the writer.
@@ -17,13 +17,14 @@ use super::notifier::Operation;
 use super::offloaded_range::OffloadedRange;
 use super::offsets::{BatchPlace, LogEnds, PublishedOffsets};
 use super::segments::Segments;
+use crate::batch_times::approximate_ms;
 use crate::config::Format;
 use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::planted::{Fault, is_planted};
 use crate::position::LogPosition;
 use crate::record::{Batch, BatchBuilder, BatchHeader, Record, v1};
-use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
+use crate::segment::{Segment, SegmentList};
 use crate::walk::{Frame, Step};
 
 /// How far a reader may see.
@@ -238,16 +239,6 @@ impl LogCore {
         })
     }
 
-    /// The first record on the disk whose timestamp is at least `timestamp_ms` (Unix ms). As in Kafka, the end marker of a transaction
-    /// counts as a record.
-    ///
-    /// # Errors
-    /// An I/O error or [`StorageError::Damaged`].
-    pub fn offset_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<TimestampOffset>> {
-        let reader = self.reader();
-        reader.retry_if_replaced(|segments| reader.find_timestamp(segments, timestamp_ms))
-    }
-
     /// The record at `from`, or the next one, and about when it was written: the largest timestamp of its batch. Reads headers,
     /// no record. `None` if only the ends of transactions, and what was aborted, are left before the high watermark.
     ///
@@ -278,28 +269,12 @@ impl LogCore {
                 continue;
             }
             return Ok(Some(TimestampOffset {
-                timestamp_ms: frame.max_timestamp_ms,
+                timestamp_ms: (frame.batch.as_ref()).map_or(frame.max_timestamp_ms, approximate_ms),
                 offset: from.max(frame.base_offset),
                 leader_epoch: frame.leader_epoch().unwrap_or(-1),
             }));
         }
         Ok(None)
-    }
-
-    /// The first record with the largest timestamp between the local start and the high watermark. As in Kafka, the end
-    /// marker of a transaction counts as a record.
-    ///
-    /// # Errors
-    /// An I/O error or [`StorageError::Damaged`].
-    pub fn max_timestamp(&self) -> Result<Option<TimestampOffset>> {
-        let reader = self.reader();
-        reader.retry_if_replaced(|segments| {
-            let youngest = reader.youngest_readable(segments)?;
-            if youngest <= NO_TIMESTAMP {
-                return Ok(None);
-            }
-            reader.find_timestamp(segments, youngest)
-        })
     }
 }
 
@@ -506,62 +481,6 @@ impl Reader<'_> {
             _ => true,
         })
     }
-
-    fn find_timestamp(
-        &self,
-        segments: &SegmentList,
-        timestamp_ms: i64,
-    ) -> Result<Option<TimestampOffset>> {
-        let start = self.offloaded.local_start();
-        let end = self.offsets.high_watermark(self.context);
-        for segment in segments.iter_from(segments.containing(start)) {
-            if segment.max_timestamp()?.timestamp_ms < timestamp_ms {
-                continue;
-            }
-            let mut from = segment.find_timestamp_from(start, timestamp_ms)?;
-            // The record that makes the batch match may be below the log start; then go on with the next
-            // batch.
-            while let Some(frame) = from {
-                let found = first_record(segment, &frame, |offset, timestamp| {
-                    offset >= start && timestamp >= timestamp_ms
-                })?;
-                match found {
-                    Some(found) if found.offset < end => return Ok(Some(found)),
-                    Some(_) => return Ok(None),
-                    None => from = segment.find_after(&frame)?,
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    fn youngest_readable(&self, segments: &SegmentList) -> Result<i64> {
-        let start = self.offloaded.local_start();
-        let end = self.offsets.high_watermark(self.context);
-        let mut youngest = NO_TIMESTAMP;
-        for (segment, next) in segments.pairs_from(segments.containing(start)) {
-            let sealed_at = next.map(|next| next.base_offset());
-            if segment.base_offset() >= start && sealed_at.is_some_and(|sealed| sealed <= end) {
-                youngest = youngest.max(segment.max_timestamp()?.timestamp_ms);
-                continue;
-            }
-            // The log start may be inside a batch. Records before it must not count.
-            let first = segment.find(start)?;
-            let from = match first.filter(|frame| frame.base_offset < start) {
-                Some(frame) => {
-                    let readable = all_records(segment, &frame)?
-                        .into_iter()
-                        .filter(|record| (start..end).contains(&record.offset));
-                    youngest =
-                        readable.fold(youngest, |most, record| most.max(record.timestamp_ms));
-                    frame.last_offset + 1
-                }
-                None => start,
-            };
-            youngest = youngest.max(segment.youngest_within(from, end)?);
-        }
-        Ok(youngest)
-    }
 }
 
 /// Moves a limit from the end of a sealed segment to the start of the next one. Compaction may have enlarged the sealed segment
@@ -675,48 +594,27 @@ fn frame_bytes(segment: &Segment, frame: &Frame) -> Result<Bytes> {
     Ok(bytes.into())
 }
 
+/// The bytes of a frame whose checksum is correct.
+pub(super) fn checked_frame_bytes(segment: &Segment, frame: &Frame) -> Result<Bytes> {
+    let bytes = frame_bytes(segment, frame)?;
+    if !frame.checksum_holds(&bytes) {
+        let reason = "the checksum of the batch is wrong".to_owned();
+        return Err(segment.damaged(frame.position, reason));
+    }
+    Ok(bytes)
+}
+
 /// The records of a frame for consumers, without control records.
 fn frame_records(segment: &Segment, frame: &Frame) -> Result<Vec<Record>> {
-    let is_control = frame.batch.as_ref().is_some_and(BatchHeader::is_control);
-    let records = all_records(segment, frame)?;
-    Ok(if is_control { Vec::new() } else { records })
-}
-
-/// The records of a frame, checksum verified.
-pub(super) fn all_records(segment: &Segment, frame: &Frame) -> Result<Vec<Record>> {
-    if segment.format() == Format::V1 {
+    let Some(header) = &frame.batch else {
         return Ok(vec![read_v1(segment, frame)?]);
+    };
+    let bytes = checked_frame_bytes(segment, frame)?;
+    if header.is_control() {
+        return Ok(Vec::new());
     }
-    let mut bytes = frame_bytes(segment, frame)?;
-    let damaged = |reason: String| segment.damaged(frame.position, reason);
-    let batch = Batch::split_first(&mut bytes)
-        .map_err(|error| damaged(error.to_string()))?
-        .ok_or_else(|| damaged("the batch is cut short".to_owned()))?;
-    batch
-        .verify_crc()
-        .map_err(|error| damaged(error.to_string()))?;
-    let records = batch
-        .records()
-        .map_err(|error| damaged(error.to_string()))?;
-    records
-        .map(|record| record.map_err(|error| damaged(error.to_string())))
-        .collect()
-}
-
-fn first_record(
-    segment: &Segment,
-    frame: &Frame,
-    wanted: impl Fn(i64, i64) -> bool,
-) -> Result<Option<TimestampOffset>> {
-    let records = all_records(segment, frame)?;
-    Ok(records
-        .into_iter()
-        .find(|record| wanted(record.offset, record.timestamp_ms))
-        .map(|record| TimestampOffset {
-            timestamp_ms: record.timestamp_ms,
-            offset: record.offset,
-            leader_epoch: frame.leader_epoch().unwrap_or(-1),
-        }))
+    let records = Batch::from_bytes(bytes).and_then(|batch| batch.records()?.collect());
+    records.map_err(|source| segment.undecodable(frame, source))
 }
 
 /// Iterator over records; see [`crate::LogCore::read`].

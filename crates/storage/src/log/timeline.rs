@@ -1,11 +1,13 @@
 //! Estimates offsets by time, for plots. It reads the time index and batch headers, and unpacks only the batches that its caller
 //! chooses.
 
+use std::ops::ControlFlow;
+
 use super::LogCore;
-use super::read::all_records;
+use super::read::checked_frame_bytes;
 use crate::error::Result;
 use crate::record::TimestampType;
-use crate::segment::Segment;
+use crate::segment::{Segment, TimeRules};
 use crate::walk::Frame;
 
 impl LogCore {
@@ -46,7 +48,7 @@ impl LogCore {
                 } else if last.base_offset == Some(frame.base_offset)
                     || should_unpack(span_ms, frame.len)
                 {
-                    last.offset_in(segment, &frame, timestamp_ms)?
+                    last.offset_in(segment, &frame, self.time_rules(), timestamp_ms)?
                 } else {
                     estimate(&frame, timestamp_ms.abs_diff(first_ms), span_ms)
                 };
@@ -61,19 +63,30 @@ impl LogCore {
 #[derive(Debug, Default)]
 pub struct UnpackedTimes {
     base_offset: Option<i64>,
-    /// The offset of each record, with the largest timestamp up to it.
+    /// The offset and the timestamp of each record that is later than all before it.
     records: Vec<(i64, i64)>,
 }
 
 impl UnpackedTimes {
-    fn offset_in(&mut self, segment: &Segment, frame: &Frame, timestamp_ms: i64) -> Result<i64> {
+    fn offset_in(
+        &mut self,
+        segment: &Segment,
+        frame: &Frame,
+        rules: TimeRules,
+        timestamp_ms: i64,
+    ) -> Result<i64> {
         if self.base_offset != Some(frame.base_offset) {
-            let mut largest_ms = i64::MIN;
-            let records = all_records(segment, frame)?.into_iter().map(|record| {
-                largest_ms = largest_ms.max(record.timestamp_ms);
-                (record.offset, largest_ms)
-            });
-            self.records = records.collect();
+            let bytes = checked_frame_bytes(segment, frame)?;
+            self.records.clear();
+            if let Some(batch) = rules.batch(frame, &bytes) {
+                // The records before a malformed one are enough for an estimate.
+                let _ = batch.visit(&(i64::MIN..i64::MAX), |offset, record_ms| {
+                    if self.records.last().is_none_or(|last| last.1 < record_ms) {
+                        self.records.push((offset, record_ms));
+                    }
+                    ControlFlow::<()>::Continue(())
+                });
+            }
             self.base_offset = Some(frame.base_offset);
         }
         let at = self.records.partition_point(|it| it.1 < timestamp_ms);

@@ -10,12 +10,16 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
+use super::integrity::{is_unreadable, segment_of};
 use super::{LogCore, LogEvent, OffloadedSegment, Role};
 use crate::checkpoint::{Checkpoint, Offloaded};
 use crate::config::LogConfig;
 use crate::error::{Result, StorageError};
 use crate::retention::{Expired, SegmentFacts, expired};
-use crate::segment::{NO_TIMESTAMP, Segment, SegmentList};
+use crate::segment::{NO_TIMESTAMP, Segment, SegmentList, TimeRules};
+
+/// The size of the unchecked batches that one call of [`LogCore::apply_retention_with`] decodes, in bytes.
+const DECODED_BYTES: u64 = 32 << 20;
 
 /// The result of a retention run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +31,42 @@ pub struct RetentionReport {
     /// When the log should be visited again, Unix ms, if nothing is appended or set before; `None` when there
     /// will be nothing to do.
     pub next_ms: Option<i64>,
+    /// Whether the run has stopped before it knew the age of an [unchecked](LogCore::unchecked_before) segment. Repeat it soon.
+    pub is_unfinished: bool,
+}
+
+/// What a run of retention has learned about the unchecked segments.
+struct Ages {
+    rules: TimeRules,
+    now_ms: i64,
+    /// The base offset of a segment that cannot be read to its end.
+    damaged: Option<i64>,
+    is_unfinished: bool,
+}
+
+impl Ages {
+    /// The time from which the age of a segment counts. `header_ms` is the largest timestamp in its headers.
+    fn youngest_ms(
+        &self,
+        segment: &Segment,
+        header_ms: Option<i64>,
+        config: &LogConfig,
+    ) -> Option<i64> {
+        if !self.rules.is_unchecked(segment) {
+            return header_ms;
+        }
+        let (decoded_ms, is_complete) = segment.decoded_youngest_ms();
+        let decoded_ms = Some(decoded_ms).filter(|ms| *ms > NO_TIMESTAMP);
+        if is_complete {
+            decoded_ms
+        } else if self.damaged == Some(segment.base_offset()) {
+            // Damage must not stop retention for good.
+            decoded_ms.max(header_ms)
+        } else {
+            // The rest may contain a record that has not expired.
+            decoded_ms.max(config.kept_from_ms(self.now_ms))
+        }
+    }
 }
 
 impl LogCore {
@@ -60,11 +100,20 @@ impl LogCore {
     /// # Errors
     /// An I/O error; what was not removed is tried again by the next run.
     pub fn apply_retention(&self, now_ms: i64) -> Result<RetentionReport> {
-        self.apply_retention_with(&[], now_ms)
+        let mut report = self.apply_retention_with(&[], now_ms)?;
+        while report.is_unfinished {
+            let next = self.apply_retention_with(&[], now_ms)?;
+            report = RetentionReport {
+                segments: report.segments + next.segments,
+                bytes: report.bytes + next.bytes,
+                ..next
+            };
+        }
+        Ok(report)
     }
 
     /// As [`Self::apply_retention`], with the segments in which the owner keeps the offloaded records. If they do not reach the
-    /// local start, the rest counts as one segment.
+    /// local start, the rest counts as one segment. The run may be [unfinished](RetentionReport::is_unfinished).
     ///
     /// # Errors
     /// As [`Self::apply_retention`].
@@ -84,7 +133,13 @@ impl LogCore {
         };
         let mut report = match self.role() {
             Role::Follower { .. } => RetentionReport::default(),
-            Role::Alone | Role::Leader { .. } => self.delete_expired(offloaded, now_ms)?,
+            Role::Alone | Role::Leader { .. } => {
+                let ages = self.decode_ages(offloaded, now_ms)?;
+                RetentionReport {
+                    is_unfinished: ages.is_unfinished,
+                    ..self.delete_expired(offloaded, &ages, now_ms)?
+                }
+            }
         };
         if !is_settled {
             report.next_ms = Some(now_ms);
@@ -92,9 +147,49 @@ impl LogCore {
         Ok(report)
     }
 
+    /// Decodes the unchecked segments up to the first record that has not expired. Holds no lock.
+    fn decode_ages(&self, offloaded: &[OffloadedSegment], now_ms: i64) -> Result<Ages> {
+        let mut ages = Ages {
+            rules: self.time_rules(),
+            now_ms,
+            damaged: None,
+            is_unfinished: false,
+        };
+        let Some(kept_from_ms) = self.context.config().kept_from_ms(now_ms) else {
+            return Ok(ages);
+        };
+        if offloaded
+            .iter()
+            .any(|it| it.max_timestamp_ms >= kept_from_ms)
+        {
+            return Ok(ages);
+        }
+        let mut budget_bytes = DECODED_BYTES;
+        let decoded = self.reader().retry_if_replaced(|segments| {
+            let earlier = segments
+                .iter()
+                .take(segments.count_before(ages.rules.unchecked_before));
+            for segment in earlier.filter(|it| ages.rules.is_unchecked(it)) {
+                if segment.decode_until(kept_from_ms, ages.rules, &mut budget_bytes)? {
+                    return Ok(false);
+                }
+            }
+            Ok(budget_bytes == 0)
+        });
+        match decoded {
+            Ok(is_unfinished) => ages.is_unfinished = is_unfinished,
+            Err(error) if error.is_damage() || is_unreadable(&error) => {
+                ages.damaged = segment_of(&error);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(ages)
+    }
+
     fn delete_expired(
         &self,
         offloaded: &[OffloadedSegment],
+        ages: &Ages,
         now_ms: i64,
     ) -> Result<RetentionReport> {
         let mut checkpoint = self.durability.lock_checkpoint();
@@ -107,14 +202,14 @@ impl LogCore {
         if !config.cleanup.delete {
             return Ok(RetentionReport::default());
         }
-        let offloaded = self.offloaded.retention_segments(offloaded);
+        let offloaded = (self.offloaded).retention_segments(offloaded, ages.rules.unchecked_before);
         let Expired { count, next_ms } = self.expired(
             &offloaded,
             &segments,
             &checkpoint,
             &config,
             now_ms,
-            |_, ms| Ok(ms),
+            |segment, header_ms| Ok(ages.youngest_ms(segment, header_ms, &config)),
         )?;
         if let Some(last) = offloaded[..count.min(offloaded.len())].last() {
             self.context
@@ -252,7 +347,7 @@ impl LogCore {
         let report = RetentionReport {
             segments: gone.len(),
             bytes: gone.iter().map(|segment| segment.size()).sum(),
-            next_ms: None,
+            ..RetentionReport::default()
         };
         // Try every segment, even after an error: only the next start would remove the files that are left.
         let removed: Vec<_> = gone.iter().map(|segment| segment.remove()).collect();

@@ -156,7 +156,7 @@ impl LogCore {
             clean: false,
             truncating: true,
             has_manifest: true,
-            offloaded: checkpoint.offloaded,
+            ..*checkpoint
         };
         let stream = self.durability.stored_stream();
         self.durability

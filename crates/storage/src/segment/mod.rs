@@ -14,6 +14,8 @@ use crate::config::Format;
 use crate::disk::{Disk, DiskFile, OpenMode, Reopenable, is_shortage};
 use crate::error::{IoContext, Result, StorageError};
 use crate::index::{SegmentIndex, is_indexable};
+use crate::record::RecordError;
+use crate::walk::Frame;
 
 mod aborted;
 mod buffer;
@@ -25,6 +27,7 @@ mod list;
 mod lookup;
 mod pace;
 mod pool;
+mod record_times;
 mod summary;
 mod unwritten;
 
@@ -39,6 +42,8 @@ use indexes::Indexes;
 pub(crate) use list::SegmentList;
 pub(crate) use pace::{IndexBuilder, IndexPace};
 pub(crate) use pool::BufferPool;
+use record_times::RecordTimes;
+pub(crate) use record_times::{TimeRules, TimeSpan};
 pub(crate) use summary::{SealedSegment, SegmentTimes};
 
 /// The timestamp that stands for "no records", as in Kafka.
@@ -74,6 +79,7 @@ pub(crate) struct Segment {
     stored_entries: AtomicUsize,
     /// Timestamps of a sealed segment; `None` until they are first needed.
     times: Mutex<Option<SegmentTimes>>,
+    record_times: Mutex<RecordTimes>,
     /// Time of the first append by the broker's clock, Unix ms; `i64::MAX` while unknown.
     first_append_ms: AtomicI64,
     /// Time of the last append by the broker's clock, Unix ms; `i64::MAX` while unknown.
@@ -128,6 +134,7 @@ impl Segment {
             index_interval_bytes,
             stored_entries: AtomicUsize::new(NONE_STORED),
             times: Mutex::new(None),
+            record_times: Mutex::default(),
             first_append_ms: AtomicI64::new(i64::MAX),
             last_append_ms: AtomicI64::new(i64::MAX),
             first_timestamp_ms: AtomicI64::new(i64::MAX),
@@ -379,6 +386,7 @@ impl Segment {
     /// truncates the file.
     pub(crate) fn reopen_truncated(&self, index: SegmentIndex, position: u64) {
         self.size.store(position, Ordering::Release);
+        self.record_times.lock().truncate();
         self.reopen_for_append(index);
         self.note_stored(NONE_STORED);
     }
@@ -391,6 +399,7 @@ impl Segment {
             index.truncate(offset, position);
         }
         self.size.store(position, Ordering::Release);
+        self.record_times.lock().truncate();
         *self.times.lock() = None;
         self.sealed.store(false, Ordering::Release);
         self.note_stored(NONE_STORED);
@@ -408,6 +417,16 @@ impl Segment {
     pub(crate) fn remove(&self) -> Result<()> {
         self.mark_replaced();
         remove_segment_files(&*self.disk, &self.path)
+    }
+
+    /// The error for a frame whose checksum is correct.
+    pub(crate) fn undecodable(&self, frame: &Frame, source: RecordError) -> StorageError {
+        StorageError::Undecodable {
+            dir: self.path.parent().unwrap_or(&self.path).to_owned(),
+            base_offset: frame.base_offset,
+            last_offset: frame.last_offset,
+            source,
+        }
     }
 
     pub(crate) fn damaged(&self, position: u64, reason: String) -> StorageError {

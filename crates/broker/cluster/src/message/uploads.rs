@@ -82,6 +82,9 @@ pub struct OffloadedState {
     pub offsets: Range<i64>,
     /// No offloaded record has a larger timestamp, in Unix ms.
     pub max_timestamp_ms: i64,
+    /// Whether the timestamps in the headers of these records are correct. Releases up to 0.4.0 do not send it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_checked: bool,
     /// The leader epochs, each with its first offset.
     pub epochs: Vec<(i32, i64)>,
     /// The producer snapshot, in base64.

@@ -173,8 +173,15 @@ fn do_due_work(state: &Weak<HostState>, work: Option<&UpkeepWork>, due: &mut Tim
         due.look = Instant::now() + disk_check_interval(&state);
     }
     if due.retention <= Instant::now() {
-        apply_retention(&state);
-        due.retention = Instant::now() + due.every;
+        let began = Instant::now();
+        // Unfinished work gets half of this thread's time.
+        let is_unfinished = apply_retention(&state);
+        let pause = if is_unfinished {
+            began.elapsed().min(due.every)
+        } else {
+            due.every
+        };
+        due.retention = Instant::now() + pause;
     }
     true
 }
@@ -199,23 +206,32 @@ fn check_disk(state: &Arc<HostState>, due: &mut Timetable, rose: bool) {
     }
 }
 
-/// Deletes old segments and idle producers, in partitions that changed or whose next visit is due.
-fn apply_retention(state: &HostState) {
+/// Deletes old segments and idle producers, in partitions that changed or whose next visit is due. Returns whether it has
+/// left work for another run.
+fn apply_retention(state: &HostState) -> bool {
+    let mut is_unfinished = false;
     let now_ms = state.expiry_ms();
     let agendas = &state.partitions.agendas;
     for partition in agendas.take(PeriodicTask::Retention, now_ms, &state.partitions) {
         if state.stopping.is_cancelled() {
-            return;
+            break;
         }
         if let Ok(log) = partition.log() {
-            let next_ms = visit(state, &partition, log, now_ms);
+            let next_ms = visit(state, &partition, log, now_ms, &mut is_unfinished);
             agendas.visit_at(PeriodicTask::Retention, partition.key(), next_ms);
         }
     }
+    is_unfinished
 }
 
 /// Applies retention to a partition. Returns when to visit it again if it does not change.
-fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Option<i64> {
+fn visit(
+    state: &HostState,
+    partition: &Partition,
+    log: &Log,
+    now_ms: i64,
+    is_unfinished: &mut bool,
+) -> Option<i64> {
     let idle_ms = state.settings().upkeep.producer_id_expiration_ms;
     let producer_ms = log.expire_idle_producers(now_ms, idle_ms);
     if !partition.may_delete_records() {
@@ -228,6 +244,7 @@ fn visit(state: &HostState, partition: &Partition, log: &Log, now_ms: i64) -> Op
                 state.env.flusher.pacer().spend(cost_bytes);
                 tracing::info!(topic = %partition.topic, partition = partition.index, segments = report.segments, bytes = report.bytes, "old segments deleted");
             }
+            *is_unfinished |= report.is_unfinished;
             report.next_ms
         }
         // Its topic was deleted meanwhile.

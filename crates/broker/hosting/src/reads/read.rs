@@ -177,6 +177,7 @@ impl Target {
             is_loading: false,
             is_offloaded: false,
             compacted: Compacted::default(),
+            unchecked_before: None,
             local_start: None,
             next_offset: None,
             hosted: match &self.found {
@@ -275,6 +276,7 @@ impl Target {
                 }));
             }
             looked.records = slice.bytes;
+            looked.unchecked_before = (up_to == ReadLimit::End).then(|| log.unchecked_before());
             if let Some(transactions) = &mut looked.aborted {
                 *transactions = aborted;
             }
@@ -440,6 +442,8 @@ pub struct FetchedPartition {
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// For replicas: what compaction removed ahead of them.
     pub compacted: Compacted,
+    /// For a follower that gets records: see [`crate::replication::UNCHECKED_TAG`].
+    pub unchecked_before: Option<i64>,
     /// For replicas: the local start, if records are offloaded.
     pub local_start: Option<i64>,
     /// For replicas: the offset at which their stream continues.

@@ -44,12 +44,13 @@ pub(super) enum DiskStep {
     Append(Unlinked),
 }
 
-/// Records that the log takes only when it knows why some are missing before them.
+/// Records that the log accepts only after it has stored facts about them, such as why some are missing before them.
 #[derive(Debug)]
 pub(super) struct Unlinked {
     records: Bytes,
     /// The effects of compaction on the leader's log.
     compacted: Compacted,
+    unchecked_before: i64,
     /// The log is empty, and begins with the first of them: its leader deleted records up to the middle of a batch.
     begins_at: Option<i64>,
 }
@@ -135,13 +136,16 @@ pub(super) fn read(
     };
     // In the compacted section, an append that rolls the log waits for the disk.
     let may_wait = compacted.holes_before > log.holes_before() || end < log.holes_before();
-    if may_wait || begins_at.is_some() {
+    let unchecked_before = data.unchecked_before.unwrap_or(i64::MAX);
+    if may_wait || begins_at.is_some() || unchecked_before > log.unchecked_before() {
         return Ok(Step::Disk(DiskStep::Append(Unlinked {
             records,
             compacted,
+            unchecked_before,
             begins_at,
         })));
     }
+    log.expect_unchecked_before(unchecked_before)?;
     Ok(Step::Append(records))
 }
 
@@ -254,6 +258,7 @@ impl DiskStep {
                     if let Some(offset) = unlinked.begins_at {
                         log.reset_to(offset)?;
                     }
+                    log.expect_unchecked_before(unlinked.unchecked_before)?;
                     log.copy_compacted(compacted.holes_before, compacted.deleted_before)
                 })?;
                 append(partition.online_log()?, epoch, unlinked.records)?;
@@ -326,6 +331,31 @@ mod tests {
         };
         let step = read(&log, 0, None, || Membership::Outside, &mut answer).unwrap();
         assert!(matches!(step, Step::Disk(DiskStep::BeginAt(0))), "{step:?}");
+    }
+
+    #[test]
+    fn a_follower_takes_over_which_headers_its_leader_has_not_checked() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(directory.path(), dlog_storage::LogConfig::default()).unwrap();
+        let step = |unchecked_before| {
+            let mut builder = BatchBuilder::new();
+            builder.push(1, None, Some(b"value"), &[]).unwrap();
+            let mut answer = PartitionAnswer {
+                records: builder.build().unwrap(),
+                unchecked_before,
+                ..PartitionAnswer::default()
+            };
+            match read(&log, 0, None, || Membership::Outside, &mut answer).unwrap() {
+                Step::Disk(DiskStep::Append(unlinked)) => Some(unlinked.unchecked_before),
+                _ => None,
+            }
+        };
+        assert_eq!(step(Some(0)), None);
+        assert_eq!(step(Some(7)), Some(7));
+        assert_eq!(step(None), Some(i64::MAX));
+        log.expect_unchecked_before(i64::MAX).unwrap();
+        assert_eq!((step(None), log.unchecked_before()), (None, i64::MAX));
+        assert_eq!((step(Some(0)), log.unchecked_before()), (None, 0));
     }
 
     #[test]

@@ -62,6 +62,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use crate::compaction::Compaction;
 pub use compacted::Compacted;
 pub use offloaded::LOCAL_START_TAG;
+pub use response::UNCHECKED_TAG;
 pub use throttled::Side;
 use throttled::ThrottledReplicas;
 

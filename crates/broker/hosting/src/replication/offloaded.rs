@@ -44,6 +44,7 @@ impl Replication {
         Ok(OffloadedState {
             offsets: prefix.log_start..prefix.local_start,
             max_timestamp_ms: prefix.max_timestamp_ms,
+            is_checked: prefix.is_checked,
             epochs: prefix.epochs,
             producers: STANDARD.encode(prefix.producers),
         })
@@ -69,6 +70,7 @@ impl Replication {
             log_start: state.offsets.start,
             local_start: state.offsets.end,
             max_timestamp_ms: state.max_timestamp_ms,
+            is_checked: state.is_checked,
             epochs: state.epochs,
             producers: producers.map_err(|error| CopyError::Offloaded(error.to_string()))?,
         })

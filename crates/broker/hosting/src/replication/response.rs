@@ -15,6 +15,10 @@ use super::stream::{CONTINUED_TAG, NEXT_OFFSET_TAG};
 /// The number of the tagged field with the diverging epoch.
 const DIVERGING_TAG: i32 = 0;
 
+/// The number of the tagged field with the leader's [`unchecked_before`](dlog_storage::LogCore::unchecked_before). It accompanies
+/// records. Releases up to 0.4.0 check no header, and do not send it.
+pub const UNCHECKED_TAG: i32 = 1005;
+
 /// Size of a partition without records and tagged fields.
 const MIN_PARTITION_BYTES: usize = 37;
 
@@ -40,6 +44,8 @@ pub(super) struct PartitionAnswer {
     /// The epoch and end offset up to which the follower's log may agree, if the logs diverge.
     pub(super) diverging: Option<(i32, i64)>,
     pub(super) compacted: Compacted,
+    /// See [`UNCHECKED_TAG`].
+    pub(super) unchecked_before: Option<i64>,
     /// A slice of the frame. It may end inside a batch.
     pub(super) records: Bytes,
     /// The offset at which the stream continues.
@@ -107,6 +113,7 @@ impl PartitionAnswer {
             local_start: None,
             diverging: None,
             compacted: Compacted::default(),
+            unchecked_before: None,
             records: frame.slice_ref(fields.opt_bytes("records")?.unwrap_or_default()),
             next_offset: None,
         };
@@ -123,6 +130,7 @@ impl PartitionAnswer {
             }
             Ok(Compacted::TAG) => self.compacted = Compacted::read(content),
             Ok(LOCAL_START_TAG) => self.local_start = Some(fields.i64("local start")?),
+            Ok(UNCHECKED_TAG) => self.unchecked_before = Some(fields.i64("unchecked offset")?),
             Ok(NEXT_OFFSET_TAG) => self.next_offset = Some(fields.i64("next offset")?),
             _ => {}
         }
@@ -171,6 +179,7 @@ mod tests {
             .with_unknown_tagged_field(NEXT_OFFSET_TAG, numbers(&[90]))
             .with_unknown_tagged_field(2000, numbers(&[1]));
         let expected = PartitionAnswer {
+            unchecked_before: None,
             key: (TOPIC, 3),
             error_code: 1,
             high_watermark: 80,

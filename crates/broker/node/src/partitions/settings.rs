@@ -163,6 +163,7 @@ fn log_config(topic: &TopicValues, tiering: Tiering, server: &BrokerValues) -> L
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,
         min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
+        max_decompressed_bytes: topic.max_decompressed_message_bytes as usize,
         max_producers: server.upkeep.producer_id_max_per_partition,
         ..LogConfig::default()
     }

@@ -10,7 +10,7 @@ use dlog_broker_hosting::reads::read::FetchedPartition;
 use dlog_broker_hosting::reads::session_partitions::SessionPartition;
 use dlog_broker_hosting::reads::wanted::TopicKey;
 use dlog_broker_hosting::replication::stream::{CONTINUED_TAG, NEXT_OFFSET_TAG};
-use dlog_broker_hosting::replication::{Compacted, LOCAL_START_TAG};
+use dlog_broker_hosting::replication::{Compacted, LOCAL_START_TAG, UNCHECKED_TAG};
 use dlog_metadata::{BrokerImage, Endpoint};
 use dlog_protocol::{ProtocolError, RawRequest, put_varint};
 use dlog_storage::disk::DiskFile;
@@ -217,7 +217,8 @@ impl Pieces {
             + usize::from(looked.current_leader.is_some())
             + usize::from(has_holes)
             + usize::from(looked.local_start.is_some())
-            + usize::from(looked.next_offset.is_some());
+            + usize::from(looked.next_offset.is_some())
+            + usize::from(looked.unchecked_before.is_some());
         if count == 0 || !self.is_flexible() {
             return self.no_tags();
         }
@@ -245,6 +246,7 @@ impl Pieces {
         }
         self.tagged_offset(LOCAL_START_TAG, looked.local_start);
         self.tagged_offset(NEXT_OFFSET_TAG, looked.next_offset);
+        self.tagged_offset(UNCHECKED_TAG, looked.unchecked_before);
     }
 
     fn tagged_offset(&mut self, tag: i32, offset: Option<i64>) {

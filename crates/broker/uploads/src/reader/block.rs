@@ -76,8 +76,8 @@ impl Block {
     }
 
     /// The bytes of a batch.
-    pub(super) fn batch(&self, place: Range<usize>) -> Bytes {
-        self.bytes.slice(place)
+    pub(super) fn batch(&self, place: Range<usize>) -> &[u8] {
+        &self.bytes[place]
     }
 
     /// Whole batches with these offsets, and the offset after them. The first one may exceed both limits. `None` if the block has

@@ -153,13 +153,17 @@ impl Source<'_> {
         Key(self.partition.key(), block)
     }
 
-    fn object(&self, released: Released<'_>) -> Object {
-        let (names, lender) = (
-            &self.reader.archive.names,
+    pub(super) fn object_name(&self, released: Released<'_>) -> String {
+        let (id, lender) = (
+            self.partition.key().into(),
             released.release.lender.as_deref(),
         );
+        (self.reader.archive.names).segment_of(lender, id, released.segment.name)
+    }
+
+    fn object(&self, released: Released<'_>) -> Object {
         Object {
-            name: names.segment_of(lender, self.partition.key().into(), released.segment.name),
+            name: self.object_name(released),
             segment: *released.segment,
         }
     }
@@ -194,7 +198,7 @@ fn into_block(value: Result<Value, ResponseError>) -> Result<Arc<Block>, Respons
 
 impl Reader {
     /// Runs a task until the server stops.
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.node.stopping.clone();
         self.node
             .runtime

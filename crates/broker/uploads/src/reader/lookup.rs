@@ -1,16 +1,16 @@
 //! Finds offloaded records by time. The manifest and the indexes have the largest timestamps, so few chunks are downloaded.
+//! Unchecked batches are the [exception](super::record_times).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use dlog_broker_node::partitions::{Partition, Waiting};
-use dlog_remote::{Chunk, Manifest, Released};
-use dlog_storage::TimestampOffset;
-use dlog_storage::record::{Batch, RecordError};
+use dlog_remote::{Manifest, Released};
+use dlog_storage::{Log, StoredBatch, TimestampOffset};
 use kafka_protocol::ResponseError;
 
-use super::block::Block;
 use super::cache::{Loaded, Urgency};
 use super::{Source, segment_at};
 use crate::Remote;
@@ -26,7 +26,7 @@ impl Remote {
     /// # Errors
     /// As [`super::read_records`].
     pub async fn offloaded_at(&self, partition: &Arc<Partition>, time_ms: i64) -> Found {
-        if partition.log()?.offloaded_max_timestamp() < Some(time_ms) {
+        if !may_have_offloaded(partition.log()?, time_ms) {
             return Ok(None);
         }
         let source = self.source(partition)?;
@@ -41,17 +41,23 @@ impl Remote {
     /// As [`super::read_records`].
     pub async fn youngest_offloaded(&self, partition: &Arc<Partition>, least_ms: i64) -> Found {
         let least_ms = least_ms.max(0);
-        if partition.log()?.offloaded_max_timestamp() < Some(least_ms) {
+        if !may_have_offloaded(partition.log()?, least_ms) {
             return Ok(None);
         }
         let source = self.source(partition)?;
         let manifest = source.whole_manifest().await?;
-        let largest_ms = source.largest_timestamp(&manifest).await?;
+        let largest_ms = source.largest_timestamp(&manifest, least_ms - 1).await?;
         match largest_ms >= least_ms {
             true => source.first_at(&manifest, largest_ms).await,
             false => Ok(None),
         }
     }
+}
+
+/// Whether a log may have an offloaded record with at least this timestamp.
+fn may_have_offloaded(log: &Log, time_ms: i64) -> bool {
+    let is_unchecked = log.log_start_offset() < log.unchecked_before();
+    (log.offloaded_max_timestamp()).is_some_and(|header_ms| is_unchecked || header_ms >= time_ms)
 }
 
 impl Source<'_> {
@@ -82,119 +88,123 @@ impl Source<'_> {
     }
 
     /// The segments with offloaded records.
-    fn segments<'m>(&self, manifest: &'m Manifest) -> Vec<Released<'m>> {
+    pub(super) fn segments<'m>(&self, manifest: &'m Manifest) -> Vec<Released<'m>> {
         let released = manifest.released_from(self.offsets.start);
         let released = released.take_while(|it| it.segment.name.base_offset < self.offsets.end);
         released.filter(|it| !it.release.is_forgotten).collect()
     }
 
-    /// The chunks of a segment that have offloaded records, each with its first offset.
-    async fn chunks(&self, released: Released<'_>) -> Result<Vec<(i64, Chunk)>, ResponseError> {
+    /// The chunks of a segment that have offloaded records: the offsets of these records, and their time.
+    pub(super) async fn chunks(
+        &self,
+        released: Released<'_>,
+    ) -> Result<Vec<(Range<i64>, ChunkTime)>, ResponseError> {
         let index = self.until(|| self.index(released, Urgency::Now)).await?;
         let ends = index.chunks.iter().map(|it| it.end_offset);
         let starts = [released.segment.name.base_offset].into_iter().chain(ends);
-        let chunks = starts.zip(index.chunks.iter().copied());
-        let is_offloaded = |(start, chunk): &(i64, Chunk)| {
-            *start < self.end_of(released) && chunk.end_offset > self.offsets.start
-        };
-        Ok(chunks.filter(is_offloaded).collect())
+        let chunks = starts.zip(&index.chunks).map(|(start, chunk)| {
+            let offsets =
+                start.max(self.offsets.start)..chunk.end_offset.min(self.end_of(released));
+            let time = if offsets.start < self.unchecked_before {
+                ChunkTime::Unknown
+            } else if offsets == (start..chunk.end_offset) {
+                ChunkTime::Exactly(chunk.max_timestamp_ms)
+            } else {
+                ChunkTime::AtMost(chunk.max_timestamp_ms)
+            };
+            (offsets, time)
+        });
+        Ok(chunks.filter(|(offsets, _)| !offsets.is_empty()).collect())
     }
 
     async fn first_at(&self, manifest: &Manifest, time_ms: i64) -> Found {
         for released in self.segments(manifest) {
-            if released.summary().max_timestamp_ms < time_ms {
+            if released.summary().max_timestamp_ms < time_ms
+                && self.bound_ms(released).await? < time_ms
+            {
                 continue;
             }
-            for (start, chunk) in self.chunks(released).await? {
-                if chunk.max_timestamp_ms >= time_ms
-                    && let Some(found) = self
-                        .records(released, start, &chunk, time_ms, 1)
-                        .await?
-                        .pop()
-                {
-                    return Ok(Some(found));
+            for (offsets, time) in self.chunks(released).await? {
+                let bound_ms = match time {
+                    ChunkTime::Exactly(ms) | ChunkTime::AtMost(ms) => ms,
+                    ChunkTime::Unknown => self.decoded_ms(released, &offsets).await?,
+                };
+                if bound_ms < time_ms {
+                    continue;
+                }
+                let wanted = offsets.clone();
+                let found = self.decode(released, &offsets, 0, move |batches| {
+                    let mut results = batches.map(|batch| batch.first_at(&wanted, time_ms));
+                    results.find_map(Result::transpose)
+                });
+                if let Some(found) = found.await? {
+                    return found.map(Some).map_err(|_| ResponseError::InvalidRecord);
                 }
             }
         }
         Ok(None)
     }
 
-    /// The largest timestamp of the offloaded records. Only the first and the last chunk can have other records, too.
-    async fn largest_timestamp(&self, manifest: &Manifest) -> Result<i64, ResponseError> {
-        let mut largest_ms = -1;
-        let mut segments = self.segments(manifest);
-        segments.sort_by_key(|it| std::cmp::Reverse(it.summary().max_timestamp_ms));
-        for released in segments {
-            if released.summary().max_timestamp_ms <= largest_ms {
+    /// The largest timestamp of the offloaded records, or `largest_ms` if that is larger.
+    async fn largest_timestamp(
+        &self,
+        manifest: &Manifest,
+        mut largest_ms: i64,
+    ) -> Result<i64, ResponseError> {
+        let mut segments = Vec::new();
+        for released in self.segments(manifest) {
+            segments.push((self.bound_ms(released).await?, released));
+        }
+        segments.sort_by_key(|(bound_ms, _)| std::cmp::Reverse(*bound_ms));
+        for (bound_ms, released) in segments {
+            if bound_ms <= largest_ms {
                 break;
             }
-            for (start, chunk) in self.chunks(released).await? {
-                if self.offsets.start <= start && chunk.end_offset <= self.end_of(released) {
-                    largest_ms = largest_ms.max(chunk.max_timestamp_ms);
-                } else if chunk.max_timestamp_ms > largest_ms {
-                    let records = self
-                        .records(released, start, &chunk, largest_ms + 1, usize::MAX)
-                        .await?;
-                    largest_ms = records
-                        .iter()
-                        .fold(largest_ms, |most, it| most.max(it.timestamp_ms));
-                }
+            for (offsets, time) in self.chunks(released).await? {
+                largest_ms = largest_ms.max(match time {
+                    ChunkTime::Exactly(ms) => ms,
+                    ChunkTime::AtMost(ms) if ms <= largest_ms => ms,
+                    _ => self.decoded_ms(released, &offsets).await?,
+                });
             }
         }
         Ok(largest_ms)
     }
 
-    /// The first offloaded records of a chunk whose timestamps are at least `time_ms`.
-    async fn records(
+    /// Calls `search` on a blocking thread, with the batches of one chunk that have these offsets. A download has up to `block_bytes`.
+    pub(super) async fn decode<T: Send + 'static>(
         &self,
         released: Released<'_>,
-        start: i64,
-        chunk: &Chunk,
-        time_ms: i64,
-        most: usize,
-    ) -> Result<Vec<TimestampOffset>, ResponseError> {
-        let (from, end) = (
-            start.max(self.offsets.start),
-            chunk.end_offset.min(self.end_of(released)),
-        );
+        offsets: &Range<i64>,
+        block_bytes: u64,
+        search: impl FnOnce(&mut dyn Iterator<Item = StoredBatch<'_>>) -> Option<T> + Send + 'static,
+    ) -> Result<Option<T>, ResponseError> {
+        let Range { start, end } = *offsets;
         // A cached block may end before the chunk, at an earlier local start.
-        let block = self
-            .until(|| self.block_at(released, end - 1, 0, Urgency::Now))
-            .await?;
-        let Some(block) = block else {
-            return Ok(Vec::new());
+        let block = self.until(|| self.block_at(released, end - 1, block_bytes, Urgency::Now));
+        let Some(block) = block.await? else {
+            return Ok(None);
         };
-        let find = move || records_in(&block, from..end, time_ms, most);
-        let found = self.reader.node.run_blocking(find).await;
-        let found = found.map_err(|_| ResponseError::KafkaStorageError)?;
-        found.map_err(|_| ResponseError::CorruptMessage)
+        let max_decompressed_bytes = self.partition.log()?.config().max_decompressed_bytes;
+        let found = self.reader.node.run_blocking(move || {
+            let batches = block.batches_from(start);
+            let batches = batches.take_while(|(header, _)| header.base_offset < end);
+            search(&mut batches.map(|(header, place)| StoredBatch {
+                header,
+                bytes: block.batch(place),
+                max_decompressed_bytes,
+            }))
+        });
+        found.await.map_err(|_| ResponseError::KafkaStorageError)
     }
 }
 
-/// Unpacks the batches that may have such records.
-fn records_in(
-    block: &Block,
-    offsets: std::ops::Range<i64>,
-    time_ms: i64,
-    most: usize,
-) -> Result<Vec<TimestampOffset>, RecordError> {
-    let mut found = Vec::new();
-    let batches = block.batches_from(offsets.start);
-    let batches = batches.take_while(|(header, _)| header.base_offset < offsets.end);
-    for (header, place) in batches.filter(|(header, _)| header.max_timestamp >= time_ms) {
-        for record in Batch::from_bytes(block.batch(place))?.records()? {
-            let record = record?;
-            if offsets.contains(&record.offset) && record.timestamp_ms >= time_ms {
-                found.push(TimestampOffset {
-                    timestamp_ms: record.timestamp_ms,
-                    offset: record.offset,
-                    leader_epoch: header.partition_leader_epoch,
-                });
-            }
-            if found.len() == most {
-                return Ok(found);
-            }
-        }
-    }
-    Ok(found)
+/// What the index says about the largest timestamp of the offloaded records in a chunk, in Unix ms.
+#[derive(Clone, Copy)]
+pub(super) enum ChunkTime {
+    Exactly(i64),
+    /// The chunk has other records, too.
+    AtMost(i64),
+    /// The chunk has unchecked batches.
+    Unknown,
 }

@@ -6,12 +6,14 @@
 //! * `state`: the state that all reads of a session share.
 //! * `cache`: the blocks, indexes and manifests in memory, within one budget; `window`: how much is downloaded ahead.
 //! * `load`: the downloads; `block`: checked batches, and the slices of them.
-//! * `lookup`: finds offloaded records by time. `route`: chooses between the disk and the store.
+//! * `lookup`: finds offloaded records by time; `record_times`: their times, where the headers may be wrong.
+//! * `route`: chooses between the disk and the store.
 
 mod block;
 mod cache;
 mod load;
 mod lookup;
+mod record_times;
 mod route;
 mod state;
 mod window;
@@ -27,6 +29,7 @@ use kafka_protocol::ResponseError;
 
 use self::block::Block;
 use self::cache::{Loaded, Urgency};
+pub(crate) use self::record_times::RecordTimes;
 pub use self::route::{RecordRead, read_records};
 pub(crate) use self::state::Reader;
 use self::window::Window;
@@ -60,6 +63,8 @@ struct Source<'a> {
     led: Option<Arc<Led>>,
     /// The offloaded offsets.
     offsets: Range<i64>,
+    /// The header of a batch before this offset may have a wrong timestamp.
+    unchecked_before: i64,
 }
 
 impl Remote {
@@ -78,6 +83,7 @@ impl Remote {
             partition,
             led,
             offsets: log.log_start_offset()..local_start,
+            unchecked_before: log.unchecked_before(),
         })
     }
 }

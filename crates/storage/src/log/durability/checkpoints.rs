@@ -117,6 +117,10 @@ impl Durability {
         next: Checkpoint,
         stream: Option<Arc<Stream>>,
     ) -> Result<()> {
+        let next = Checkpoint {
+            unchecked_before: self.unchecked_before(),
+            ..next
+        };
         let id = stream.as_ref().map(|stream| stream.id);
         let old = self.stored_stream();
         if *current == next && old.as_ref().map(|old| old.id) == id {

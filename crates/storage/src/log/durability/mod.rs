@@ -13,7 +13,7 @@ mod first_flush;
 mod flush;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -57,6 +57,8 @@ pub(super) struct Durability {
     first_flush: FirstFlush,
     /// The checkpoint as it was last written.
     checkpoint: Mutex<Checkpoint>,
+    /// The value for the next checkpoint. It falls at any time, and rises only while the checkpoint is locked.
+    unchecked_before: AtomicI64,
 }
 
 impl Durability {
@@ -75,7 +77,25 @@ impl Durability {
             timer_queued: AtomicBool::new(false),
             first_flush: FirstFlush::new(history),
             checkpoint: Mutex::new(checkpoint),
+            unchecked_before: AtomicI64::new(checkpoint.unchecked_before),
         }
+    }
+
+    /// See [`super::LogCore::unchecked_before`].
+    pub(super) fn unchecked_before(&self) -> i64 {
+        self.unchecked_before.load(Ordering::Acquire)
+    }
+
+    /// Notes that the headers from this offset on are correct.
+    pub(super) fn lower_unchecked(&self, offset: i64) {
+        if offset < self.unchecked_before() {
+            self.unchecked_before.fetch_min(offset, Ordering::AcqRel);
+        }
+    }
+
+    /// Returns the previous value. The caller holds the `checkpoint` lock, and writes the checkpoint next.
+    pub(super) fn raise_unchecked(&self, offset: i64) -> i64 {
+        self.unchecked_before.fetch_max(offset, Ordering::AcqRel)
     }
 
     /// Takes the `checkpoint` lock, which excludes trims, truncations and the swap of compacted segments.
