@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use dlog_protocol::key_search::{KEY_SEARCH_TAG, KeyFilter, KeySearch};
 use dlog_storage::record::{BATCH_HEADER_BYTES, BatchBuilder, Compression};
+use dlog_storage::{AppendMode, Log, LogConfig};
 use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::operator::Operator;
@@ -341,33 +342,54 @@ fn the_last_page_reports_a_tombstone_of_an_earlier_page() {
     );
 }
 
-/// The broker does not decode the records of a producer unless it has to.
+/// Releases up to 0.4.0 stored such a batch.
 #[test]
-fn a_malformed_batch_is_reported_and_not_taken_for_damage() {
+fn a_stored_malformed_batch_blocks_no_lookup_and_a_group_can_skip_it() {
     let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(dir.path()).unwrap();
+    let options = ServerOptions::new(dir.path().join("data"));
+    let server = options.start().unwrap();
     let cli = Cli::new(server.kafka);
-    run(&cli, &format!("topic create t {INDEXED}"));
+    let compacted = "--config cleanup.policy=compact";
+    run(&cli, &format!("topic create t {INDEXED} {compacted}"));
     produce(&cli, "t", [json!({"key": "k", "value": "before"})]);
+    server.stop().unwrap();
+
     let mut builder = BatchBuilder::new().compression(Compression::Gzip, None);
-    builder.push(1, Some(b"k"), Some(b"v"), &[]).unwrap();
+    for _ in 0..2 {
+        builder.push(now_ms(), Some(b"k"), Some(b"v"), &[]).unwrap();
+    }
     let mut batch = builder.build().unwrap().to_vec();
     batch[BATCH_HEADER_BYTES..].fill(7);
     let crc = crc32c::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    let response = Connection::open(server.kafka)
-        .unwrap()
-        .call(9, &produce_request("t", 0, batch.into(), -1));
-    produced_at(&response.unwrap()).unwrap();
-    produce(&cli, "t", [json!({"key": "k", "value": "after"})]);
+    let log = Log::open(options.data_dir().join("t-0"), LogConfig::default()).unwrap();
+    let mode = AppendMode::Leader {
+        leader_epoch: log.latest_epoch().unwrap(),
+        log_append_time: None,
+    };
+    log.append_batches(batch.into(), mode).unwrap();
+    log.close().unwrap();
+    drop(log);
 
-    let (code, printed, notes) = outcome(&cli, "get t k --history");
+    let server = options.start().unwrap();
+    let cli = Cli::new(server.kafka);
+    produce(&cli, "t", [json!({"key": "k", "value": "after"})]);
+    assert_eq!(run(&cli, "get t k --history"), "before\nafter\n");
+
+    let (code, printed, notes) = outcome(&cli, "consume t --from -1h");
+    assert_eq!((code, printed.as_str()), (1, "before\n"));
     assert!(
-        code == 1 && notes.contains("a batch that cannot be decoded"),
-        "{printed}{notes}"
+        notes.contains("t-0 at offset 1: the batch with offsets 1 to 2"),
+        "{notes}"
     );
-    assert_eq!(printed, "before\n");
-    assert_eq!(query(&server, "k", json!({})).0.len(), 2);
+    let skip = "group reset-offsets GROUP --topic t:0 --to-offset 3 --execute";
+    assert!(
+        notes.contains(skip) && notes.contains("--partition 0 --from 3"),
+        "{notes}"
+    );
+    assert_eq!(run(&cli, "consume t --partition 0 --from 3"), "after\n");
+    run(&cli, skip);
+    assert_eq!(run(&cli, "consume t --group GROUP --max 1"), "after\n");
     assert!(!server.log().unwrap().contains("fetch_failed"));
 }
 

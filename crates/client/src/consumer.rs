@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_env::records::read_records;
-use dlog_storage::record::{Batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, Record};
+use dlog_storage::record::{
+    Batch, BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, Record, RecordError,
+};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -146,25 +148,29 @@ impl Fetched {
     /// # Errors
     /// A batch that cannot be read gives an error as the last item.
     pub fn records(&self, topic: &str) -> impl Iterator<Item = Result<Record>> {
-        let wrong = |source, offset| ClientError::Record {
+        let wrong = |cause, header: &BatchHeader| ClientError::Record {
             topic: topic.to_owned(),
             partition: self.partition,
-            offset,
-            source,
+            offset: header.base_offset,
+            source: RecordError::Undecodable {
+                base_offset: header.base_offset,
+                last_offset: header.last_offset(),
+                cause: Box::new(cause),
+            },
         };
         let batches = self.batches.iter();
         let mut failed = false;
         batches
             .filter(|batch| !batch.header().is_control())
             .flat_map(move |batch| {
-                let offset = batch.header().base_offset;
+                let header = batch.header();
                 let (records, error) = match batch.records() {
                     Ok(records) => (Some(records), None),
-                    Err(error) => (None, Some(Err(wrong(error, offset)))),
+                    Err(error) => (None, Some(Err(wrong(error, header)))),
                 };
                 let records = records.into_iter().flatten();
                 records
-                    .map(move |record| record.map_err(|error| wrong(error, offset)))
+                    .map(move |record| record.map_err(|error| wrong(error, header)))
                     .chain(error)
             })
             .filter(|record| {

@@ -17,7 +17,7 @@ pub enum Error {
     /// A file of the index or of the log cannot be accessed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A batch has a correct checksum, but its producer wrote records that cannot be decoded.
+    /// A batch has a correct checksum, but its records exceed the limit for decompression.
     #[error("the records at offset {offset} cannot be decoded: {source}")]
     Malformed {
         /// The base offset of the batch.
@@ -25,7 +25,7 @@ pub enum Error {
         /// The cause.
         source: RecordError,
     },
-    /// A batch is damaged. The indexer also reports a malformed one in this way.
+    /// A batch is damaged. The indexer also reports one that is too large in this way.
     #[error("the batch at offset {offset} cannot be read: {source}")]
     Batch {
         /// An offset at or before the batch.

@@ -130,11 +130,26 @@ fn check_sequence(log: &LogCore, run: &Coverage, header: &BatchHeader) -> Result
 /// Verifies a batch, and passes on the offset and the key of each record that has a key. Returns the uncompressed size in bytes.
 fn for_each_key(batch: &Batch, mut add: impl FnMut(i64, &[u8])) -> Result<usize, RecordError> {
     batch.verify_crc()?;
-    let mut reader = batch.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-    while let Some((record, key)) = reader.next_key()? {
-        if let Some(key) = key.filter(|_| !batch.header().is_control()) {
-            add(record.offset, key);
+    let mut read = || {
+        let mut reader = batch.reader(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+        while let Some((record, key)) = reader.next_key()? {
+            if let Some(key) = key.filter(|_| !batch.header().is_control()) {
+                add(record.offset, key);
+            }
         }
+        Ok(BATCH_HEADER_BYTES + reader.bytes_read())
+    };
+    skip_if_malformed(batch, read())
+}
+
+/// Turns the failure to decode a batch into its stored size. No consumer can read a malformed batch, so it counts as having no
+/// records. One that is only too large may contain any key, so its error stays.
+pub(crate) fn skip_if_malformed(
+    batch: &Batch,
+    decoded_bytes: Result<usize, RecordError>,
+) -> Result<usize, RecordError> {
+    match decoded_bytes {
+        Ok(_) | Err(RecordError::DecompressedTooLarge { .. }) => decoded_bytes,
+        Err(_) => Ok(batch.bytes().len()),
     }
-    Ok(BATCH_HEADER_BYTES + reader.bytes_read())
 }

@@ -16,6 +16,7 @@ use dlog_storage::{AbortedTransaction, Committed, LogCore};
 use crate::error::Error;
 use crate::index::Index;
 use crate::matches::{Limits, Match, Matches, Query};
+use crate::reading::skip_if_malformed;
 
 /// The size of a read of a scan, in bytes.
 const READ_BYTES: usize = if cfg!(test) { 200 } else { 256 << 10 };
@@ -262,7 +263,8 @@ impl Search {
         let offset = batch.header().base_offset;
         batch.verify_crc().map_err(Error::in_batch(offset))?;
         let added = matches.add((batch, aborted), offsets, &self.query, self.room);
-        let bytes = added.map_err(|source| Error::Malformed { offset, source })?;
+        let bytes = skip_if_malformed(batch, added)
+            .map_err(|source| Error::Malformed { offset, source })?;
         self.read_bytes += bytes as u64;
         Ok(bytes)
     }

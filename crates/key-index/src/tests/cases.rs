@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use dlog_storage::AppendMode;
 use dlog_storage::disk::{Disk, SimDisk, SimFault};
-use dlog_storage::record::BatchBuilder;
+use dlog_storage::record::{BatchBuilder, crc32c};
 
 use super::{Fixture, INDEX_DIR};
 use crate::{Error, Query, Scope};
@@ -267,4 +268,34 @@ fn indexing_continues_after_its_directory_was_deleted() {
     fixture.index_all();
     assert!(!fixture.files().is_empty());
     fixture.check(b"wanted");
+}
+
+#[test]
+fn a_malformed_batch_is_indexed_and_searched_as_if_it_had_no_records() {
+    let mut fixture = Fixture::new(1 << 20);
+    fixture.append(&["k"]);
+    let mut builder = BatchBuilder::new();
+    for _ in 0..2 {
+        builder.push(1, Some(b"k"), Some(b"bad"), &[]).unwrap();
+    }
+    let mut bytes = builder.build().unwrap().to_vec();
+    let value_length_at = bytes.len() - 5;
+    bytes[value_length_at] = 100;
+    let crc = crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    let mode = AppendMode::Leader {
+        leader_epoch: 0,
+        log_append_time: None,
+    };
+    fixture.log.append_batches(bytes.into(), mode).unwrap();
+    fixture.append(&["k"]);
+    for _ in 0..2 {
+        let query = Query::new(Bytes::from_static(b"k"));
+        let index = fixture.indexer.index();
+        let (found, _) = fixture.search(&index, query, 0..4, 1 << 20);
+        let mut offsets: Vec<_> = found.iter().map(|it| it.0).collect();
+        offsets.sort_unstable();
+        assert_eq!(offsets, [0, 3]);
+        fixture.index_all();
+    }
 }

@@ -3,7 +3,7 @@
 //! more.
 //!
 //! Each checksum is verified. An unreadable frame ends the run, so that nothing is removed because of
-//! damage.
+//! damage. A batch whose checksum is correct but whose records cannot be decoded is kept as it is, and replaces no other record.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -93,7 +93,7 @@ impl Pass<'_> {
                 if frame.last_offset < first_dirty {
                     return Ok(ControlFlow::Continue(()));
                 }
-                let noted = note_keys(map, frame, bytes, first_dirty, &mut transactions)
+                let noted = note_keys(map, (segment, frame), bytes, first_dirty, &mut transactions)
                     .map_err(|error| damaged(segment, frame, &error))?;
                 if !noted {
                     return Ok(ControlFlow::Break(()));
@@ -289,7 +289,7 @@ fn damaged(segment: &Segment, frame: &Frame, error: &RecordError) -> StorageErro
 /// Adds a frame's keys to the map; false when the map is full.
 fn note_keys(
     map: &mut OffsetMap,
-    frame: &Frame,
+    (segment, frame): (&Segment, &Frame),
     bytes: &[u8],
     first_dirty: i64,
     transactions: &mut Transactions,
@@ -306,7 +306,16 @@ fn note_keys(
     if transactions.records(header) || header.record_count == 0 {
         return Ok(true);
     }
-    let mut reader = reader(header, bytes)?;
+    // No key of a batch may enter the map before all its records are known to be readable.
+    let validated = reader(header, bytes).and_then(|mut reader| reader.validate().map(|_| reader));
+    let mut reader = match validated {
+        Ok(reader) => reader,
+        Err(source) => {
+            let error = segment.undecodable(frame, source);
+            tracing::warn!(event = "batch_undecodable", %error, "compaction keeps a batch that it cannot decode");
+            return Ok(true);
+        }
+    };
     reader.skip_before(first_dirty)?;
     map.put_all(hashed_keys(&mut reader, map.hasher()))
 }
@@ -371,8 +380,12 @@ fn retain<'a>(
         report.records_kept += header.record_count.max(0) as u64;
         return Ok(Kept::All);
     }
-    let mut reader = reader(header, bytes)?;
-    let selection = select(&mut reader, header, rules, are_newest)?;
+    let selected = reader(header, bytes)
+        .and_then(|mut reader| Ok((select(&mut reader, header, rules, are_newest)?, reader)));
+    let Ok((selection, reader)) = selected else {
+        report.records_kept += header.record_count.max(0) as u64;
+        return Ok(Kept::All);
+    };
     report.records_kept += selection.kept.max(0) as u64;
     if selection.kept == 0 {
         return Ok(match verdict.keep_empty {

@@ -149,6 +149,16 @@ pub enum RecordError {
         /// That leader's epoch.
         epoch: i32,
     },
+    /// The checksum of a fetched batch is correct, but its records cannot be decoded.
+    #[error("the batch with offsets {base_offset} to {last_offset} cannot be decoded: {cause}")]
+    Undecodable {
+        /// First offset of the batch.
+        base_offset: i64,
+        /// Last offset of the batch.
+        last_offset: i64,
+        /// The fault in its records.
+        cause: Box<RecordError>,
+    },
     /// A conditional append would get another offset than it expects.
     #[error("the batch expects offset {expected}, but the log ends at {log_end}")]
     UnexpectedOffset {
@@ -220,6 +230,7 @@ impl RecordError {
             | Self::NotLeader { .. }
             | Self::UnexpectedOffset { .. }
             | Self::Offloaded { .. } => Fault::Invalid,
+            Self::Undecodable { cause, .. } => cause.fault(),
             Self::BadTimestamp { .. } => Fault::Timestamp,
             Self::UnsupportedMagic(_) => Fault::Unsupported,
             Self::UnknownCompression(_) | Self::UnknownCompressionName(_) => Fault::Compression,

@@ -18,6 +18,7 @@ pub const DESCRIPTIONS: &[(&str, &str)] = &[
     ("accept_failed", "a connection cannot be accepted"),
     ("advertised_locally", "the advertised address works only on this machine"),
     ("answer_lost", "a response could not be encoded"),
+    ("batch_undecodable", "a stored batch has a correct checksum but malformed records"),
     ("clock_corrected", "a node's clock agrees with the cluster's time again"),
     ("clock_jumped", "the clock jumped; time-based retention ignores the jump for now"),
     ("clock_wrong", "a node's clock differs from the cluster's time"),

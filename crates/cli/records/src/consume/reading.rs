@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use dlog_cli_common::{connection, render};
 use dlog_client::{Client, ClientError, ConsumerConfig, Fetcher, Polled, Position, TopicPartition};
+use dlog_storage::record::RecordError;
 use indicatif::{ProgressBar, ProgressStyle};
 use kafka_protocol::ResponseError;
 use regex::Regex;
@@ -125,9 +126,23 @@ pub(super) fn damaged_record(error: anyhow::Error) -> Result<ClientError> {
 
 /// Tells the user that the rest of a partition is not read.
 pub(super) fn report_damage(error: &ClientError) {
+    let advice = match error {
+        ClientError::Record {
+            topic,
+            partition,
+            source: RecordError::Undecodable { last_offset, .. },
+            ..
+        } => {
+            let next = last_offset + 1;
+            format!(
+                "its producer wrote it this way; skip it with `--partition {partition} --from {next}`, or for a group with \
+                 `dlog group reset-offsets GROUP --topic {topic}:{partition} --to-offset {next} --execute`"
+            )
+        }
+        _ => "`dlog cluster verify` repairs it from another replica; if there is none, use `dlog log salvage`".to_owned(),
+    };
     connection::note(&format!(
-        "{error}; the rest of this partition is not read: `dlog cluster verify` repairs it from another replica; \
-         if there is none, use `dlog log salvage`"
+        "{error}; the rest of this partition is not read: {advice}"
     ));
 }
 
