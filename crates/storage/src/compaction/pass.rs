@@ -177,11 +177,14 @@ impl Pass<'_> {
                         Kept::Header => {
                             out.put(|made| write_empty(header, made).map_err(damaged))?
                         }
-                        Kept::Records(mut reader, selection, horizon_ms) => out.put(|made| {
-                            reader
-                                .write_selected(&selection, horizon_ms, made)
-                                .map_err(damaged)
-                        })?,
+                        // `move` ends the reader's lease before `put` waits for the throttle.
+                        Kept::Records(mut reader, selection, horizon_ms) => {
+                            out.put(move |made| {
+                                reader
+                                    .write_selected(&selection, horizon_ms, made)
+                                    .map_err(damaged)
+                            })?
+                        }
                     }
                 }
                 None => out.put(|made| {
