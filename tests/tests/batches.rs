@@ -247,3 +247,23 @@ fn the_largest_windows_are_allocated_one_at_a_time() {
         assert_eq!(produce(connection, "t", &batch), 0);
     });
 }
+
+#[test]
+fn searches_by_time_in_an_expanding_batch_take_bounded_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(&dir.path().join("data")).unwrap();
+    let mut connection = Connection::open(server.kafka).unwrap();
+    create_topic(&mut connection, "t", 1, &[]).unwrap();
+    let first_ms = system_time_ms();
+    assert_eq!(
+        produce(
+            &mut connection,
+            "t",
+            &expanding(250, 1_000_000, 21, first_ms)
+        ),
+        0
+    );
+    assert_bounded(&server, "ListOffsets", CONNECTIONS, |connection| {
+        assert_eq!(offset_at(connection, "t", first_ms + 249), Ok(249));
+    });
+}
