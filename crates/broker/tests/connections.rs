@@ -256,15 +256,14 @@ async fn a_stalled_request_delays_only_large_requests_and_loses_its_memory() {
     witness.topic("t").await;
     let state = server.broker.state();
     let memory = state.connections.request_memory(&state.settings().clients);
-    // One of them overdraws, and the other waits.
-    let mut first = stalled(&server, 100_000).await;
-    let mut second = stalled(&server, 100_000).await;
+    // Their first steps fill the pool. One of them overdraws, and the other waits.
+    let mut first = stalled(&server, 530_000).await;
+    let mut second = stalled(&server, 530_000).await;
     until("a connection to wait", || memory.waiting() == 1).await;
-    for size in [10, 600_000] {
-        let produced = witness.produce("t", 0, batch(&[&"v".repeat(size)])).await;
-        assert_eq!(produced.error, 0);
-    }
+    assert_eq!(witness.produce("t", 0, batch(&["small"])).await.error, 0);
     assert_eq!(memory.waiting(), 1);
+    let large = batch(&[&"v".repeat(300_000)]);
+    assert_eq!(witness.produce("t", 0, large).await.error, 0);
     tokio::select! {
         is_closed = first.is_closed_by_server() => assert!(is_closed),
         is_closed = second.is_closed_by_server() => assert!(is_closed),

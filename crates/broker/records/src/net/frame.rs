@@ -23,6 +23,9 @@ const SMALL_FRAME: usize = 32 << 10;
 /// The size of a buffer that holds any request of a client with default settings.
 pub(super) const ORDINARY_BUFFER_BYTES: usize = 2 * LARGE_READ;
 
+/// A larger frame gets all its memory once this much of it has arrived. With more steps, the allocator would keep the freed buffers.
+const FIRST_STEP_BYTES: usize = 512 << 10;
+
 /// An idle connection keeps a buffer of at most this size.
 const KEEP_IDLE: usize = 4 << 10;
 
@@ -106,7 +109,8 @@ impl FrameBuffer {
             ..=SMALL_FRAME => None,
             // Rounded up, so that later frames of a similar size fit.
             frame_bytes @ ..=ORDINARY_BUFFER_BYTES => Some(frame_bytes.next_power_of_two()),
-            frame_bytes => Some(frame_bytes.min(ORDINARY_BUFFER_BYTES.max(2 * have))),
+            _ if have < FIRST_STEP_BYTES => Some(FIRST_STEP_BYTES),
+            frame_bytes => Some(frame_bytes),
         }
     }
 
@@ -125,7 +129,7 @@ impl FrameBuffer {
         let room = frame_bytes.min(allowed_bytes) - have;
         if !self.buffer.try_reclaim(room) {
             // `reserve` could allocate twice as much.
-            let mut larger = BytesMut::with_capacity(allowed_bytes);
+            let mut larger = allocate(allowed_bytes);
             larger.extend_from_slice(&self.buffer);
             self.buffer = larger;
         }
@@ -189,6 +193,18 @@ impl FrameBuffer {
     }
 }
 
+/// An empty buffer with this capacity. The memory of an unusually large one returns to the operating system when it is dropped.
+fn allocate(bytes: usize) -> BytesMut {
+    /// glibc maps an allocation of this size separately, and keeps smaller ones in the arena of each thread. Unused pages cost nothing.
+    const MAPPED_BYTES: usize = 32 << 20;
+    if bytes <= ORDINARY_BUFFER_BYTES {
+        return BytesMut::with_capacity(bytes);
+    }
+    let mut buffer = BytesMut::with_capacity(bytes.max(MAPPED_BYTES));
+    drop(buffer.split_off(bytes));
+    buffer
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,9 +225,8 @@ mod tests {
             buffer.resize(buffer.capacity(), 7);
         }
         let expected = [
-            (SMALL_READ, 2 << 20),
-            (2 << 20, 4 << 20),
-            (4 << 20, (5 << 20) + 4),
+            (SMALL_READ, FIRST_STEP_BYTES),
+            (FIRST_STEP_BYTES, (5 << 20) + 4),
         ];
         assert_eq!(steps, expected);
     }
