@@ -76,8 +76,15 @@ pub enum Fault {
     Accident(&'static str),
 }
 
-/// Largest error of a time of day, in ms. It is below an hour, because servers refuse timestamps that are further ahead.
-const MAX_CLOCK_ERROR_MS: i64 = 50 * 60_000;
+/// Largest error that any number of clocks may have, in ms. It is below an hour, because servers reject timestamps that are further
+/// ahead.
+pub const MAX_CLOCK_ERROR_MS: i64 = 50 * 60_000;
+
+/// Draws the error of a clock that is days ahead or behind, in ms. Only one node of a cluster may have it.
+pub fn draw_days_ms(random: &mut SplitMix) -> i64 {
+    const DAYS: [i64; 5] = [2, 30, 400, -2, -30];
+    DAYS[random.index(DAYS.len())] * 86_400_000
+}
 
 /// The direction in which a network fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +133,8 @@ pub struct FaultInjector {
     active: Vec<Option<(u64, Fault)>>,
     /// All hosts, servers first.
     hosts: Vec<IpAddr>,
+    /// The only server whose clock may be days off. It is the first one whose clock jumps.
+    days_off: Option<usize>,
     /// All faults so far.
     pub log: Vec<FaultEvent>,
 }
@@ -139,6 +148,7 @@ impl FaultInjector {
             aim: Aim::new(!seed),
             active: Vec::new(),
             hosts: Vec::new(),
+            days_off: None,
             log: Vec::new(),
         }
     }
@@ -146,6 +156,7 @@ impl FaultInjector {
     /// Goes on with other servers, which have no faults. `hosts` must begin with them.
     pub fn replace_servers(&mut self, servers: usize, hosts: Vec<IpAddr>) {
         (self.active, self.hosts) = (vec![None; servers], hosts);
+        self.days_off = None;
         if let Some(aim) = &mut self.aim {
             aim.cancel();
         }
@@ -235,6 +246,13 @@ impl FaultInjector {
                 if machines[at].features.has(Feature::SickNodes) && self.random.chance(SICK_PERCENT)
                 {
                     fault = self.draw_sickness(at);
+                }
+                if matches!(fault, Fault::Clock(_))
+                    && machines[at].features.has(Feature::WrongClock)
+                    && servers > 1
+                    && *self.days_off.get_or_insert(at) == at
+                {
+                    fault = Fault::Clock(draw_days_ms(&mut self.random));
                 }
                 self.begin_fault(now_ms, fault, at, &mut machines[at], net);
                 Some(at + 1)
@@ -408,12 +426,15 @@ impl FaultInjector {
         net.cut_ports(ports);
     }
 
-    /// Ends all faults.
+    /// Ends all faults. Clocks that are less than an hour off stay so.
     ///
     /// # Errors
     /// When a server cannot be started.
     pub fn end(&mut self, machines: &mut [Machine], net: &SimNet) -> Result<()> {
         net.set_latency(1, 1);
+        if let Some(at) = self.days_off {
+            machines[at].set_clock(0);
+        }
         for (at, machine) in machines.iter_mut().enumerate() {
             self.end_fault(at, machine, net)?;
         }

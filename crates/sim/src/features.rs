@@ -63,6 +63,14 @@ pub enum Feature {
     Quorum,
     /// An administrator turns key indexes on and off, and readers search for keys. Requires `changes`.
     KeyIndex,
+    /// Producers send batches with a wrong largest timestamp, and malformed batches. Requires `changes`.
+    WrongHeaders,
+    /// The clock of one node of a cluster is days ahead or behind.
+    WrongClock,
+    /// Consumers read segments of a leader in which a bit has flipped.
+    CorruptReads,
+    /// Clients look up keys at a leader that is cut off from its peers.
+    CutOffLookups,
 }
 
 impl Feature {
@@ -83,7 +91,8 @@ impl Feature {
             | Self::DeleteRecords
             | Self::Moves
             | Self::Lookups
-            | Self::KeyIndex => &[Self::Changes],
+            | Self::KeyIndex
+            | Self::WrongHeaders => &[Self::Changes],
             _ => &[],
         }
     }
@@ -98,9 +107,14 @@ impl Feature {
             | Self::Transactions
             | Self::Quorum
             | Self::KeyIndex => 75,
-            Self::Recovery | Self::Groups | Self::ShareGroups | Self::Conditions | Self::Queues => {
-                33
-            }
+            Self::WrongClock => 40,
+            Self::Recovery
+            | Self::Groups
+            | Self::ShareGroups
+            | Self::Conditions
+            | Self::Queues
+            | Self::CorruptReads
+            | Self::CutOffLookups => 33,
             Self::Secure | Self::Mirror => 20,
             Self::Accidents => 10,
             _ => 50,

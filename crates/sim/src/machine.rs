@@ -223,7 +223,7 @@ impl Machine {
             true => ("SASL_PLAINTEXT", SECURED),
             false => ("PLAINTEXT", &[][..]),
         };
-        let deletes = has(Feature::Tiering) || has(Feature::Changes);
+        let deletes = has(Feature::Tiering) || has(Feature::Changes) || has(Feature::WrongClock);
         let deleting = if deletes { DELETING } else { &[] };
         let has_verdicts = has(Feature::SickNodes) || !has(Feature::Mirror);
         let verdicts: &[_] = if has_verdicts { &[] } else { WITHOUT_VERDICTS };

@@ -13,9 +13,14 @@ use crate::{Feature, Features};
 #[derive(Debug, Default)]
 pub struct Pairs(BTreeMap<(Feature, Feature), u64>);
 
-/// The pairs in a set. An accident has a topic of its own, and `Changes` only enables other features.
+/// The pairs in a set. Accidents and corrupt reads have topics of their own, and `Changes` only enables other features.
 fn pairs_in(features: Features) -> impl Iterator<Item = (Feature, Feature)> {
-    let is_counted = |it: &Feature| !matches!(it, Feature::Accidents | Feature::Changes);
+    let is_counted = |it: &Feature| {
+        !matches!(
+            it,
+            Feature::Accidents | Feature::CorruptReads | Feature::Changes
+        )
+    };
     let counted = features.iter().filter(is_counted);
     counted.clone().flat_map(move |one| {
         let later = counted.clone().filter(move |other| one < *other);

@@ -29,6 +29,7 @@ mod streams_member;
 pub mod tiered;
 mod transaction;
 mod transform;
+pub mod wrong_headers;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dlog_client::{Client, ClientConfig, ClientError, ConfigResource, Consumer, Fetched};
 use dlog_env::{Random, SplitMix};
 use dlog_history::{Op, Phase, Recorder};
@@ -239,18 +241,22 @@ fn numbered(values: &[i64]) -> Vec<Record> {
 /// The data of a produce request: one batch with these records.
 fn batch_for(
     partition: i32,
-    mut batch: BatchBuilder,
+    batch: BatchBuilder,
     records: &[Record],
 ) -> Result<PartitionProduceData, ClientError> {
+    Ok(PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(encode(batch, records)?)))
+}
+
+fn encode(mut batch: BatchBuilder, records: &[Record]) -> Result<Bytes, ClientError> {
     let failed = |error: RecordError| ClientError::Usage(error.to_string());
     for record in records {
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let pushed = batch.push(record.timestamp_ms, key, value, &[]);
         pushed.map_err(failed)?;
     }
-    Ok(PartitionProduceData::default()
-        .with_index(partition)
-        .with_records(Some(batch.build().map_err(failed)?)))
+    batch.build().map_err(failed)
 }
 
 /// Stores the partitions that a group assigns to a member. Returns whether they changed.

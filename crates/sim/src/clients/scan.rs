@@ -137,9 +137,42 @@ impl<'a> Reader<'a> {
                         self.search(filter, 0..end, is_committed).await?;
                     }
                 }
+                if features.has(Feature::CutOffLookups) {
+                    self.search_to_end(self.draw_filter(&keys, &times_ms))
+                        .await?;
+                }
                 return Ok(());
             }
         }
+    }
+
+    /// Sends the first search of a key lookup, in which the leader decides where the log ends.
+    async fn search_to_end(&self, filter: KeyFilter) -> Result<(), ClientError> {
+        let sent_ms = self.shared.now_ms();
+        let data = self.send_search(filter, 0..i64::MAX, false).await?;
+        self.report(Answer::SearchedEnd {
+            high_watermark: data.high_watermark,
+            sent_ms,
+        });
+        let mut ledger = self.shared.ledger.lock();
+        ledger.meet(&self.topic.name, Feature::CutOffLookups);
+        Ok(())
+    }
+
+    async fn send_search(
+        &self,
+        filter: KeyFilter,
+        offsets: Range<i64>,
+        is_committed: bool,
+    ) -> Result<PartitionData, ClientError> {
+        let search = KeySearch {
+            filter,
+            end_offsets: vec![offsets.end],
+        };
+        let field = search.encode().expect("the key is short");
+        let request = self.fetch_request(offsets.start, is_committed, 1 << 20);
+        self.send(&request.with_unknown_tagged_field(KEY_SEARCH_TAG, field))
+            .await
     }
 
     /// Looks up a time. `offsets` comes from the last fetch.
@@ -178,14 +211,8 @@ impl<'a> Reader<'a> {
     ) -> Result<(), ClientError> {
         while !rest.is_empty() {
             let sent_ms = self.shared.now_ms();
-            let search = KeySearch {
-                filter: filter.clone(),
-                end_offsets: vec![rest.end],
-            };
-            let field = search.encode().expect("the key is short");
-            let request = self.fetch_request(rest.start, is_committed, 1 << 20);
             let data = self
-                .send(&request.with_unknown_tagged_field(KEY_SEARCH_TAG, field))
+                .send_search(filter.clone(), rest.clone(), is_committed)
                 .await?;
             let progress = SearchProgress::decode(&data.unknown_tagged_fields[&KEY_SEARCH_TAG]);
             let progress = progress.expect("a search describes its progress");

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dlog_broker_hosting::replication::stream::MAX_CONTINUED_BYTES;
 use dlog_client::{Client, ClientError};
 use dlog_storage::record::{BatchBuilder, Record};
-use kafka_protocol::messages::produce_request::TopicProduceData;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 
-use super::{Shared, batch_for, numbered, text};
+use super::{Shared, encode, numbered, text};
 
 /// The version of the produce requests.
 const PRODUCE_VERSION: i16 = 11;
@@ -39,15 +40,47 @@ async fn produce(
     partition: i32,
     records: &[Record],
 ) -> Result<(), ClientError> {
+    let batch = encode(BatchBuilder::new(), records)?;
+    send(client, topic, partition, batch, 1).await.map(drop)
+}
+
+/// Sends an encoded batch with `acks=all`, and returns its base offset.
+pub(super) async fn commit(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    batch: Bytes,
+) -> Result<i64, ClientError> {
+    send(client, topic, partition, batch, -1).await
+}
+
+async fn send(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    batch: Bytes,
+    acks: i16,
+) -> Result<i64, ClientError> {
+    let data = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(batch));
     let data = TopicProduceData::default()
         .with_name(TopicName(text(topic)))
-        .with_partition_data(vec![batch_for(partition, BatchBuilder::new(), records)?]);
+        .with_partition_data(vec![data]);
     let request = ProduceRequest::default()
-        .with_acks(1)
+        .with_acks(acks)
         .with_timeout_ms(1_000)
         .with_topic_data(vec![data]);
     let leader = client.leader(topic, partition).await?;
-    leader.call(&request, PRODUCE_VERSION).await.map(drop)
+    let topics = leader.call(&request, PRODUCE_VERSION).await?.responses;
+    let result = topics
+        .into_iter()
+        .flat_map(|it| it.partition_responses)
+        .next();
+    let what = || format!("producing to {topic}-{partition}");
+    let result = result.ok_or_else(|| ClientError::Incomplete { what: what() })?;
+    ClientError::check(result.error_code, what, result.error_message.as_deref())?;
+    Ok(result.base_offset)
 }
 
 /// Asks the leader of the first partition to delete the records before `offset`.

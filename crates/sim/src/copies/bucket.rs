@@ -80,6 +80,10 @@ impl Bucket {
                 "dlog.backup.interval.ms",
                 one_of(&[2_000, 5_000]).to_string(),
             ),
+            (
+                "dlog.remote.restore.retention.pause.ms",
+                one_of(&[0, 86_400_000]).to_string(),
+            ),
         ];
         let time = now.clone();
         let clock = move || BEGIN_MS + time.load(Ordering::Relaxed) as i64;

@@ -1,6 +1,7 @@
 //! Damages the synced contents of a file.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -17,6 +18,38 @@ const UNCHECKED_BYTES: usize = 17;
 /// The content of a bad sector. It moves with its file and ends when it is overwritten, as a real one does.
 pub(super) const BAD_SECTOR: &[u8] = b"\xbaBAD\x5e\xc7\x02\xff";
 
+/// A part of a batch that decides what a consumer receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchField {
+    /// The offset of its first record. The checksum does not cover it.
+    BaseOffset,
+    /// Its length. The checksum does not cover it.
+    Length,
+    /// The end of its last record, which is usually in the value.
+    Value,
+}
+
+impl BatchField {
+    /// All fields.
+    pub const ALL: [Self; 3] = [Self::BaseOffset, Self::Length, Self::Value];
+
+    /// Draws a position in this field of a batch. Half of those in a number are in its lowest byte, where damage looks plausible.
+    fn draw_position(self, batch: Range<usize>, random: &mut SplitMix) -> usize {
+        let (end, len) = match self {
+            Self::BaseOffset => (batch.start + 8, 8),
+            Self::Length => (batch.start + 12, 4),
+            // The last byte is the number of headers.
+            Self::Value => (batch.end - 1, 4),
+        };
+        end - 1
+            - if random.chance(50) {
+                0
+            } else {
+                random.index(len)
+            }
+    }
+}
+
 /// A change to a file that no process has made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
@@ -24,6 +57,8 @@ pub enum Damage {
     FlippedBit,
     /// One bit is inverted in the part of a batch that has no checksum. In other files, it is one of the first bits.
     FlippedHeaderBit,
+    /// One bit is inverted in this field of a batch. The file must be a segment.
+    FlippedBitIn(BatchField),
     /// One sector contains zeros.
     ZeroedSector,
     /// Reads of one place fail with `EIO`.
@@ -37,7 +72,7 @@ pub enum Damage {
 }
 
 impl Damage {
-    /// All kinds of damage.
+    /// The kinds of damage that any file can have.
     pub const ALL: [Self; 7] = [
         Self::FlippedBit,
         Self::FlippedHeaderBit,
@@ -57,14 +92,17 @@ impl Damage {
         let len = bytes.len();
         let position = match self {
             Self::FlippedHeaderBit => {
-                (draw_batch(&bytes, random) + random.index(UNCHECKED_BYTES)).min(len - 1)
+                (draw_batch(&bytes, random).start + random.index(UNCHECKED_BYTES)).min(len - 1)
             }
-            Self::TruncatedAtBatch => draw_batch(&bytes, random),
+            Self::FlippedBitIn(field) => field.draw_position(draw_batch(&bytes, random), random),
+            Self::TruncatedAtBatch => draw_batch(&bytes, random).start,
             _ => draw_position(&bytes, random),
         };
         tracing::info!(damage = ?self, ?path, position, len, "a file is damaged");
         match self {
-            Self::FlippedBit | Self::FlippedHeaderBit => bytes[position] ^= 1 << random.below(8),
+            Self::FlippedBit | Self::FlippedHeaderBit | Self::FlippedBitIn(_) => {
+                bytes[position] ^= 1 << random.below(8)
+            }
             Self::ZeroedSector => {
                 let start = position - position % SECTOR_BYTES;
                 bytes[start..len.min(start + SECTOR_BYTES)].fill(0);
@@ -96,14 +134,15 @@ fn draw_position(bytes: &[u8], random: &mut SplitMix) -> usize {
     last - random.index(max_distance + 1)
 }
 
-/// Draws the position of a batch; 0 if the file is not a segment.
-fn draw_batch(bytes: &[u8], random: &mut SplitMix) -> usize {
+/// Draws the bytes of a batch; the whole file if it is not a segment.
+fn draw_batch(bytes: &[u8], random: &mut SplitMix) -> Range<usize> {
     let (mut rest, mut starts) = (Bytes::copy_from_slice(bytes), vec![0]);
     while let Ok(Some(_)) = Batch::split_first(&mut rest) {
         starts.push(bytes.len() - rest.len());
     }
     // The last position is the end of the last batch.
-    starts[random.index((starts.len() - 1).max(1))]
+    let at = random.index((starts.len() - 1).max(1));
+    starts[at]..starts.get(at + 1).copied().unwrap_or(bytes.len())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use dlog_storage::disk::{Disk, ExpectedUse, OpenMode, SimDisk};
 
-pub use self::damage::Damage;
+pub use self::damage::{BatchField, Damage};
 pub use self::failing::{Call, CallFault, CallFaults, FailingDisk, Failure, Files};
 
 /// The data directory of each server.

@@ -52,6 +52,13 @@ pub enum Answer {
     Read(Read),
     /// To the lookup of a time.
     Lookup(Lookup),
+    /// To a key search that does not specify an end offset.
+    SearchedEnd {
+        /// The offset at which the search has ended.
+        high_watermark: i64,
+        /// The request was sent at this time or later, in Unix ms.
+        sent_ms: i64,
+    },
 }
 
 impl Answer {
@@ -60,6 +67,7 @@ impl Answer {
         match self {
             Self::Read(read) => read.offsets.end,
             Self::Lookup(lookup) => lookup.found.map_or(lookup.offsets.end, |(at, _)| at + 1),
+            Self::SearchedEnd { high_watermark, .. } => *high_watermark,
         }
     }
 }
@@ -69,6 +77,17 @@ impl Committed {
     pub(super) fn check(&mut self, answer: &Answer, now_ms: i64) -> Result<()> {
         match answer {
             Answer::Lookup(lookup) => self.check_lookup(lookup),
+            Answer::SearchedEnd {
+                high_watermark,
+                sent_ms,
+            } => {
+                let committed = self.end_before(*sent_ms);
+                ensure!(
+                    *high_watermark >= committed,
+                    "a key search misses committed records: it ends at offset {high_watermark}, but {committed} was committed before {sent_ms}"
+                );
+                Ok(())
+            }
             Answer::Read(read) => {
                 for (_, record) in read.records.range(self.unseen_before..) {
                     self.check_returned(read, record)?;
@@ -256,6 +275,21 @@ mod tests {
                 ..Read::default()
             });
             assert_eq!(partition.check(&search, 0).is_ok(), is_right, "{offsets:?}");
+        }
+    }
+
+    #[test]
+    fn a_search_covers_the_records_that_were_committed_before_it() {
+        for (high_watermark, sent_ms, is_right) in [(6, 1, true), (5, 1, false), (5, 0, true)] {
+            let search = Answer::SearchedEnd {
+                high_watermark,
+                sent_ms,
+            };
+            assert_eq!(
+                partition(0).check(&search, 1).is_ok(),
+                is_right,
+                "{search:?}"
+            );
         }
     }
 

@@ -6,12 +6,15 @@
 //! The rules are:
 //!
 //! * A fetch returns the committed records at their offsets, and omits only those that deletion or compaction may have removed.
-//! * A search for a key returns the same records of that key as a fetch.
+//! * A search for a key returns the same records of that key as a fetch, and covers all that were committed before it began.
 //! * The log start offset advances only through retention, `DeleteRecords`, disabled tiering, or a mirror's source.
 //! * A `read_committed` consumer receives no record of an open or aborted transaction.
 //! * No value outlives its tombstone. A value that compaction has removed from all replicas reappears only from a restore or an old
 //!   disk.
 //! * A timestamp lookup returns the first record at or after the timestamp.
+//! * Retention and lookups follow the timestamps of the records, whatever the header of their batch says.
+//! * No record of a restored topic expires by age while its retention is suspended.
+//! * A clock that is days off neither expires nor stamps a record.
 //!
 //! These modules check them:
 //!
@@ -20,8 +23,8 @@
 //! * `answers` checks fetches and lookups.
 //!
 //! A server may commit and remove records within one step, or before it has finished starting. The ledger cannot read those
-//! records, and then checks only later offsets. The retention rules are lenient: they use the fastest clock of the run, and
-//! overestimate sizes.
+//! records, and then checks only later offsets. The retention rules are lenient: they use the fastest clock of the run that is
+//! not days off, and overestimate sizes.
 
 mod answers;
 mod entries;
@@ -43,7 +46,7 @@ pub use self::partition::{Committed, Fate};
 use self::policy::Policy;
 use crate::{Feature, Features};
 
-/// The most records that a partition commits in the step in which its topic is deleted. The ledger cannot read those.
+/// The most records that a partition appends in the step in which its topic is deleted. The ledger cannot read those.
 const MAX_LAST_RECORDS: i64 = 20;
 
 /// One life of a topic.
@@ -55,6 +58,8 @@ pub struct Topic {
     pub is_at_source: bool,
     /// Whether it was deleted.
     pub is_deleted: bool,
+    /// Whether a restore or a recovery has created it.
+    is_restored: bool,
     /// The time until which the store was last seen to be complete while this topic existed, in Unix ms.
     pub copied_until_ms: i64,
     /// Its partitions, by index.
@@ -77,19 +82,22 @@ impl Topic {
         };
         Self {
             name: self.name.clone(),
+            is_restored: true,
             partitions: ends.filter_map(restore).collect(),
             met: self.met.iter().chain([by]).collect(),
             ..Self::default()
         }
     }
 
-    /// The offset up to which the ledger checks a copy that ends at `end`. A leader may commit and upload records in the step in
-    /// which it learns that the topic is deleted.
+    /// The offset up to which the ledger checks a copy that ends at `end`. The last leader of a deleted topic uploads its whole
+    /// log, including the records that were not committed yet.
     pub(crate) fn checked_end(&self, index: i32, end: i64) -> i64 {
-        let known = self.partitions.get(&index).map_or(0, |it| it.end);
-        match self.is_deleted && end <= known + MAX_LAST_RECORDS {
-            true => end.min(known),
-            false => end,
+        let partition = self.partitions.get(&index);
+        let (committed, appended) = partition.map_or((0, 0), |it| (it.end, it.appended_end));
+        if self.is_deleted && end <= committed.max(appended) + MAX_LAST_RECORDS {
+            end.min(committed)
+        } else {
+            end
         }
     }
 }
@@ -131,9 +139,12 @@ pub struct Ledger {
     pub cluster: String,
     /// Whether the cluster was recovered from a lost one, perhaps without any topic.
     pub is_recovered: bool,
+    /// Whether retention by age may apply to restored topics, because its pause is disabled or a disk has been nearly full.
+    may_expire_restored: bool,
     /// The correct time of day, in Unix ms.
     pub now_ms: i64,
-    /// The most by which a clock has been behind, as a negative number, and the most by which one has been ahead, in ms.
+    /// The most by which a clock has been behind, as a negative number, and the most by which one has been ahead, in ms. Clocks that
+    /// are days off do not count, because servers must ignore them.
     pub clock_errors_ms: (i64, i64),
     /// All topics that a recovery would restore, also deleted ones, and those of the source.
     pub topics: BTreeMap<Uuid, Topic>,
@@ -162,9 +173,15 @@ impl Ledger {
 
     /// The offsets of the records and markers in all partitions of a topic of this cluster.
     pub fn offsets_of(&self, name: &str) -> Vec<i64> {
-        let partitions = self.partitions().filter(|(_, topic, _)| topic.name == name);
-        let offsets = partitions.flat_map(|(.., it)| it.entries.keys());
-        offsets.copied().collect()
+        self.records_of(name).map(|it| it.offset).collect()
+    }
+
+    /// The records and markers in all partitions of a topic of this cluster.
+    pub fn records_of(&self, name: &str) -> impl DoubleEndedIterator<Item = &Record> {
+        let topics = self.topics.values();
+        let topics = topics.filter(move |it| !it.is_at_source && it.name == name);
+        let partitions = topics.flat_map(|it| it.partitions.values());
+        partitions.flat_map(|it| it.entries.values().map(|entry| &entry.record))
     }
 
     /// Notes that a feature had an effect on the topics that have this name now.
@@ -241,5 +258,7 @@ mod tests {
         assert_eq!(checked(&topic), [5, 13, 31]);
         topic.is_deleted = true;
         assert_eq!(checked(&topic), [5, 10, 31]);
+        topic.partitions.entry(0).or_default().appended_end = 11;
+        assert_eq!(checked(&topic), [5, 10, 10]);
     }
 }

@@ -13,6 +13,7 @@ use dlog_storage::Log;
 
 use super::{Answer, Committed, Entries, Entry, Ledger, Policy, Read, Topic, read};
 use crate::Feature;
+use crate::faults::MAX_CLOCK_ERROR_MS;
 use crate::machine::Machine;
 
 /// Time between two updates of the allowed log starts, in ms.
@@ -24,12 +25,24 @@ const OLD_POLICY_MS: i64 = 500;
 /// The bytes that a log may have besides its records: empty batches, and the error of estimates.
 const SIZE_MARGIN_BYTES: i64 = 2_000;
 
+/// The most by which a timestamp that a server has set may differ from the time of its commit, in ms.
+const MAX_STAMP_ERROR_MS: i64 = 2 * MAX_CLOCK_ERROR_MS;
+
 /// A server that serves or shuts down.
 struct Server {
     state: Arc<BrokerState>,
     image: Arc<MetadataImage>,
     is_source: bool,
     is_damaged: bool,
+}
+
+impl Server {
+    /// See [`Ledger::may_expire_restored`]. The default pause is longer than any run.
+    fn may_expire_restored(&self) -> bool {
+        let settings = &self.state.settings().remote;
+        settings.dlog_remote_restore_retention_pause_ms == 0
+            || self.state.guard.level().needs_space()
+    }
 }
 
 /// The open logs of a partition.
@@ -74,12 +87,10 @@ impl Observer {
             })
         };
         let servers: Vec<_> = all().filter_map(server).collect();
-        self.clock_ahead_ms = all()
-            .map(Machine::clock_error_ms)
-            .fold(self.clock_ahead_ms, i64::max);
-        let behind_ms = all()
-            .map(Machine::clock_error_ms)
-            .fold(ledger.clock_errors_ms.0, i64::min);
+        let errors_ms = all().map(Machine::clock_error_ms);
+        let errors_ms = errors_ms.filter(|it| it.abs() <= MAX_CLOCK_ERROR_MS);
+        self.clock_ahead_ms = errors_ms.clone().fold(self.clock_ahead_ms, i64::max);
+        let behind_ms = errors_ms.fold(ledger.clock_errors_ms.0, i64::min);
         ledger.clock_errors_ms = (behind_ms, self.clock_ahead_ms);
         let is_due = ledger.now_ms % UPDATE_INTERVAL_MS == 0;
         let mut starts = Vec::new();
@@ -87,6 +98,7 @@ impl Observer {
             if is_due || !self.images.iter().any(|it| Arc::ptr_eq(it, &server.image)) {
                 ledger.note_metadata(server)?;
             }
+            ledger.may_expire_restored |= server.may_expire_restored();
             ledger.note_logs(server, &mut starts)?;
         }
         self.images = servers.iter().map(|it| it.image.clone()).collect();
@@ -158,6 +170,7 @@ impl Ledger {
                 let node = server.state.node_id();
                 if partition.leads() {
                     known.last_led_ms.insert(node, self.now_ms);
+                    known.appended_end = known.appended_end.max(log.log_end_offset());
                 }
                 // A leader may commit records in the step in which it learns that it was replaced.
                 if log.high_watermark() > known.end
@@ -178,6 +191,9 @@ impl Ledger {
                     if new.values().any(Entry::is_marker) {
                         topic.met.extend([Feature::Transactions]);
                     }
+                    let image = server.image.topic_by_id(id.topic);
+                    check_stamps(&new, image.map(Arc::as_ref), self.now_ms)
+                        .with_context(|| format!("{}-{index}", topic.name))?;
                     known.append(new, log.high_watermark(), self.now_ms);
                     if is_internal(&topic.name) && log.config().cleanup.compact {
                         known.compactable_end = known.end;
@@ -209,6 +225,7 @@ impl Ledger {
             let Some(mut topic) = self.topics.remove(&topic_id) else {
                 continue;
             };
+            let is_paused = topic.is_restored && !self.may_expire_restored;
             for (index, known) in &mut topic.partitions {
                 let id = (topic_id, *index).into();
                 for (policy, _) in &topic.policies {
@@ -216,7 +233,11 @@ impl Ledger {
                         .source
                         .and_then(|it| self.partition((it, *index).into()));
                     known.allow_start(source.map_or(0, |it| it.allowed_start));
-                    if known.apply(policy, || logs(servers, id), latest_ms) {
+                    let policy = Policy {
+                        retention_ms: policy.retention_ms.filter(|_| !is_paused),
+                        ..*policy
+                    };
+                    if known.apply(&policy, || logs(servers, id), latest_ms) {
                         topic.met.extend([Feature::Retention]);
                     }
                 }
@@ -289,6 +310,21 @@ impl Ledger {
             }
         }
     }
+}
+
+/// Checks the timestamps that servers set: those of markers, and those of all records in a topic with `LogAppendTime`.
+fn check_stamps(new: &Entries, topic: Option<&TopicImage>, now_ms: i64) -> Result<()> {
+    let timestamp_type = topic.and_then(|it| it.configs.get("message.timestamp.type"));
+    let stamps_all = timestamp_type.is_some_and(|it| it == "LogAppendTime");
+    for (offset, entry) in new.iter().filter(|(_, it)| stamps_all || it.is_marker()) {
+        let error_ms = entry.record.timestamp_ms - now_ms;
+        ensure!(
+            error_ms.abs() <= MAX_STAMP_ERROR_MS,
+            "a record is stamped by a wrong clock: the timestamp of offset {offset} is off by {} h",
+            error_ms / 3_600_000
+        );
+    }
+    Ok(())
 }
 
 /// The records that a mirror has copied, as the answer to a reader of its source.

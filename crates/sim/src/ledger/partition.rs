@@ -27,6 +27,8 @@ pub struct Committed {
     pub entries: Entries,
     /// The offset after the last record.
     pub end: i64,
+    /// The highest log end offset that a leader has had.
+    pub(super) appended_end: i64,
     /// The records before this offset may be deleted. It never decreases.
     pub allowed_start: i64,
     /// Records before this offset may have left the disk before the ledger could read them. No check covers these offsets.

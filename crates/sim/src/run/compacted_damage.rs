@@ -8,7 +8,7 @@ use dlog_client::ConfigResource;
 
 use super::World;
 use super::progress::Node;
-use crate::clients::{self, keyed};
+use crate::clients::keyed;
 use crate::disks::Damage;
 use crate::watch;
 
@@ -36,13 +36,7 @@ type NewestOffsets = BTreeMap<Option<Bytes>, i64>;
 impl World {
     /// See the module's documentation.
     pub(super) fn damage_compacted_segment(&mut self) -> Result<()> {
-        let shared = self.shared.clone();
-        self.call("creating a topic", async move {
-            shared
-                .create_topic(TOPIC, 1, &clients::owned(SETTINGS))
-                .await;
-        })?;
-        self.heal()?;
+        self.create_topic(TOPIC, 1, SETTINGS)?;
         let mut sound = self.replicas_of(TOPIC, 0)?;
         let faulty = sound.swap_remove(self.random.index(sound.len()));
         for node in &sound {

@@ -6,6 +6,8 @@
 mod accidents;
 mod beyond_model;
 mod compacted_damage;
+mod corrupt_reads;
+mod cut_off_lookups;
 mod diverged;
 mod earlier_release;
 mod faulty_disk;
@@ -24,6 +26,7 @@ mod tiered;
 mod trailing;
 mod work;
 mod world;
+mod wrong_clock;
 mod wrong_key_index;
 
 use std::cell::Cell;
@@ -207,6 +210,12 @@ impl World {
         if self.has(Feature::KeyIndex) && self.random.chance(wrong_key_index::PERCENT) {
             self.survive_wrong_key_indexes()?;
         }
+        if self.has(Feature::CutOffLookups) && self.machines.len() > 1 {
+            self.look_up_at_cut_off_leader()?;
+        }
+        if self.has(Feature::WrongClock) && self.machines.len() > 1 {
+            self.outlast_wrong_clock()?;
+        }
         if self.has(Feature::Quorum)
             && self.machines.len() > 1
             && self.random.chance(trailing::PERCENT)
@@ -214,9 +223,12 @@ impl World {
             return self.outlast_trailing_members();
         }
         self.expect_no_damage_report()?;
-        // The next phase creates a topic with one replica, which could not be repaired.
+        // The phase of sick nodes creates a topic with one replica, which could not be repaired.
         if self.has(Feature::FaultyDisks) {
             self.survive_faulty_disk()?;
+        }
+        if self.has(Feature::CorruptReads) && self.machines.len() > 1 {
+            self.read_corrupt_segments()?;
         }
         if self.has(Feature::SickNodes) && self.machines.len() > 1 {
             self.outlast_sick_node()?;
@@ -251,6 +263,7 @@ impl World {
             Feature::Copies,
             Feature::SickNodes,
             Feature::FaultyDisks,
+            Feature::WrongClock,
         ];
         let of_servers = of_servers.into_iter().filter(|it| self.has(*it));
         let ledger = self.shared.ledger.lock();

@@ -193,6 +193,16 @@ impl World {
         (0..self.machines.len()).filter_map(node).collect()
     }
 
+    /// The leader of a partition in the newest metadata.
+    pub(super) fn leading_node(&self, topic: &str, index: i32) -> Result<Node> {
+        let image = self.image()?;
+        let leader = image
+            .topic(topic)
+            .and_then(|it| it.partition(index)?.leader);
+        let node = self.nodes().into_iter().find(|it| Some(it.id) == leader);
+        node.with_context(|| format!("{topic}-{index} has no running leader"))
+    }
+
     pub(super) fn is_controller(&self, node: Node) -> bool {
         self.machines[node.at].is_controller()
     }

@@ -175,7 +175,8 @@ impl World {
         self.wait(gap_ms)
     }
 
-    fn replace_disk(&mut self, at: usize) -> Result<()> {
+    /// Gives a machine an empty disk, and starts its server.
+    pub(super) fn replace_disk(&mut self, at: usize) -> Result<()> {
         self.shared.ledger.lock().note_other_disk(false);
         self.faults
             .record(self.now_ms(), Fault::EmptyDisk, Some(at + 1));

@@ -15,7 +15,7 @@ use crate::clients::queue::{Queue, check_alarm};
 use crate::clients::tiered::{self, OFFLOADING};
 use crate::clients::{
     self, Admin, Counter, Load, RecreatedTopic, Route, Scope, ShareGroup, Shared, key_index, keyed,
-    owned, recreated, secure,
+    owned, recreated, secure, wrong_headers,
 };
 use crate::ledger::Observer;
 use crate::machine::PEER_PORT;
@@ -290,6 +290,9 @@ impl World {
         for topic in self.changing() {
             let name = format!("a producer of {topic}");
             working.push(self.begin(&name, keyed::produce(shared.clone(), topic, false)));
+            if self.has(Feature::WrongHeaders) {
+                working.push(self.begin(&name, wrong_headers::produce(shared.clone(), topic)));
+            }
             if self.is_conditional(topic) {
                 working.push(self.begin(&name, keyed::produce(shared.clone(), topic, true)));
             } else if self.has(Feature::Transactions) {

@@ -18,7 +18,7 @@ use super::progress::Node;
 use super::store::Store;
 use super::{FINISH_TIMEOUT_MS, FOUNDERS, HEAL_TIMEOUT_MS, LARGE_CLUSTER, Options, SHOWN_MS};
 use crate::clients::queue::Queue;
-use crate::clients::{Machines, Order, Shared, secure, tiered};
+use crate::clients::{Machines, Order, Shared, owned, secure, tiered};
 use crate::faults::{Fault, FaultInjector};
 use crate::ledger::Observer;
 use crate::machine::{BEGIN_MS, Machine, SimTime};
@@ -362,10 +362,34 @@ impl World {
 
     /// Advances the time until the tasks are done.
     pub(super) fn finish(&mut self, tasks: &[Task], what: &str) -> Result<()> {
-        self.wait_at_most(FINISH_TIMEOUT_MS, what, |_| {
+        self.finish_within(FINISH_TIMEOUT_MS, tasks, what)
+    }
+
+    /// As [`Self::finish`], with another time limit.
+    pub(super) fn finish_within(
+        &mut self,
+        limit_ms: u64,
+        tasks: &[Task],
+        what: &str,
+    ) -> Result<()> {
+        self.wait_at_most(limit_ms, what, |_| {
             let working = tasks.iter().find(|(_, task)| !task.is_finished());
             Ok(working.map(|(name, _)| format!("{name} still works")))
         })
+    }
+
+    /// Creates a topic, and waits until the cluster is healthy.
+    pub(super) fn create_topic(
+        &mut self,
+        topic: &'static str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<()> {
+        let (shared, settings) = (self.shared.clone(), owned(settings));
+        self.call("creating a topic", async move {
+            shared.create_topic(topic, partitions, &settings).await;
+        })?;
+        self.heal()
     }
 
     /// Sets one setting, or removes it with `None`.
