@@ -188,11 +188,21 @@ pub enum Fault {
     UncheckedKeyIndex,
     /// A merge of key index files keeps only the first entry of each key.
     KeyMergeDropsEntries,
+    /// A produced batch keeps the largest timestamp in its header, whatever its records say.
+    TrustedMaxTimestamp,
+    /// The records of a produced batch are not validated.
+    UnvalidatedRecords,
+    /// A node expires and stamps records by its own clock, without comparing it with those of the other nodes.
+    UnconfirmedClock,
+    /// Reads do not verify the batches that they return.
+    UnverifiedReads,
+    /// A leader responds to key lookups without confirming its epoch with the replicas.
+    UnconfirmedLookup,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 91] = [
+    pub const ALL: [Self; 96] = [
         Self::EarlyAcknowledgement,
         Self::ReadBeyondHighWatermark,
         Self::ForgottenSegment,
@@ -284,6 +294,11 @@ impl Fault {
         Self::StaleKeyIndex,
         Self::UncheckedKeyIndex,
         Self::KeyMergeDropsEntries,
+        Self::TrustedMaxTimestamp,
+        Self::UnvalidatedRecords,
+        Self::UnconfirmedClock,
+        Self::UnverifiedReads,
+        Self::UnconfirmedLookup,
     ];
 }
 

@@ -29,6 +29,10 @@ const LARGE_QUORUM: &str = "--nodes 5 --work 5 --queues --without queues --with 
 /// The arguments of a short run with key indexes.
 const KEY_INDEX: &str = "--nodes 1 --work 2 --plain --with key-index";
 
+/// The arguments of a short run whose producers send wrong headers.
+const WRONG_HEADERS: &str =
+    "--nodes 1 --work 8 --queues --without queues,journal --with wrong-headers,retention,lookups";
+
 /// One search for each fault.
 #[rustfmt::skip]
 pub const SEARCHES: &[Search] = &[
@@ -125,6 +129,11 @@ pub const SEARCHES: &[Search] = &[
     (Fault::StaleKeyIndex,           KEY_INDEX, 1..=100),
     (Fault::UncheckedKeyIndex,       KEY_INDEX, 1..=200),
     (Fault::KeyMergeDropsEntries,    KEY_INDEX, 1..=100),
+    (Fault::TrustedMaxTimestamp,     WRONG_HEADERS, 1..=100),
+    (Fault::UnvalidatedRecords,      WRONG_HEADERS, 1..=100),
+    (Fault::UnconfirmedClock,        "--nodes 3 --work 1 --queues --without queues,journal --with wrong-clock",     1..=20),
+    (Fault::UnverifiedReads,         "--nodes 3 --work 1 --queues --without queues,journal --with corrupt-reads",   1..=50),
+    (Fault::UnconfirmedLookup,       "--nodes 3 --work 1 --queues --without queues,journal --with cut-off-lookups", 1..=50),
 ];
 
 /// Runs the seeds of a search until one finds the fault. Returns that seed and the first line of its failure. `simulator` is a

@@ -341,7 +341,7 @@ impl Reader<'_> {
         let is_trusted = segment.base_offset() == active.base_offset()
             && !segment.has_damage()
             && recent.contains(from, self.context.now_ms());
-        if !is_trusted {
+        if !is_trusted && !is_planted(Fault::UnverifiedReads) {
             let at = segments.containing(segment.base_offset());
             let sealed_at = segments.get(at + 1).map(|next| next.base_offset());
             slice.unverified = Some(Box::new(Unverified {

@@ -18,6 +18,7 @@ use dlog_broker_node::partitions::{EpochClaim, state_in};
 use dlog_env::run_queue;
 use dlog_env::task::boxed;
 use dlog_replication::{NodeId, Witnesses};
+use dlog_storage::planted::{Fault, is_planted};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -121,6 +122,9 @@ fn is_enough(confirmed: &BTreeSet<Source>, witnesses: &Witnesses) -> bool {
 impl Replication {
     /// Returns for each claim whether it is confirmed: no later leader had committed a record before this call.
     pub(crate) async fn confirm(self: &Arc<Self>, claims: &[EpochClaim]) -> Vec<bool> {
+        if is_planted(Fault::UnconfirmedLookup) {
+            return vec![true; claims.len()];
+        }
         let witnesses = claims.iter().map(|it| &it.witnesses).collect();
         let confirmed = self.catch_up_with_enough(&witnesses).await;
         let image = self.cluster.image();

@@ -13,6 +13,7 @@ mod tests;
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use dlog_storage::planted::{Fault, is_planted};
 use dlog_storage::{Clock, Threads};
 use parking_lot::Mutex;
 
@@ -102,6 +103,9 @@ impl ClusterClock {
 
     /// Updates the time from the clocks of the registered `nodes`, and logs the clocks that have become wrong or correct.
     pub fn compare(&self, nodes: &[i32]) {
+        if is_planted(Fault::UnconfirmedClock) {
+            return;
+        }
         self.update(|time| time.set_nodes(nodes));
     }
 

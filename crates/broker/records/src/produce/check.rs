@@ -8,6 +8,7 @@ use dlog_broker_coordinators::topics::TopicError;
 use dlog_broker_node::partitions::{AppendCondition, TopicSettings};
 use dlog_env::records::read_records;
 use dlog_env::run_queue::block_in_place;
+use dlog_storage::planted::{self, is_planted};
 use dlog_storage::record::{
     Batch, Compression, Fault, NO_TIMESTAMP, Recompress, RecordError, RecordReader, RecordRules,
     TimestampType, condition, patch_max_timestamp,
@@ -140,6 +141,9 @@ pub(super) fn check(
     let records = u64::try_from(batch.header().record_count).unwrap_or(0);
     let (bytes, expected_offset) =
         read_records(&batch, settings.max_decompressed_bytes, |reader| {
+            if is_planted(planted::Fault::UnvalidatedRecords) {
+                return Ok((batch.bytes().clone(), None));
+            }
             let facts = reader.check(&rules(settings, now_ms))?;
             if !facts.violations.is_empty() {
                 return Err(BatchRefusal::of_records(facts.violations));
@@ -262,6 +266,7 @@ fn with_max_timestamp(
     // The log writes its append time into the header.
     if batch.header().max_timestamp == max_timestamp_ms
         || settings.timestamp_type == TimestampType::LogAppendTime
+        || is_planted(planted::Fault::TrustedMaxTimestamp)
     {
         return Ok(batch.bytes().clone());
     }
