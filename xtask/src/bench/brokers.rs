@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rustix::fs::{Advice, fadvise};
 
 use dlog_test_clients::cluster::Cluster;
 use dlog_test_clients::kafka::{BrokerOptions, Distribution, KafkaBroker, KafkaCluster};
@@ -241,6 +242,19 @@ impl Brokers {
             found.extend(of_topic.map(|entry| entry.path()));
         }
         Ok(found)
+    }
+
+    /// Removes the synced segments of a topic from the page cache.
+    pub fn evict(&self, kind: Kind, topic: &str) -> Result<()> {
+        for partition in self.partition_folders(kind, topic)? {
+            for file in fs::read_dir(partition)? {
+                let path = file?.path();
+                if path.extension().is_some_and(|extension| extension == "log") {
+                    fadvise(fs::File::open(path)?, 0, None, Advice::DontNeed)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Deletes all data of a broker that is not running.

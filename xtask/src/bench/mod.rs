@@ -3,11 +3,13 @@
 //!
 //! [`records`] is the main comparison: writes and reads of records. [`mod@duties`] measures other work of a broker, with
 //! [`compaction`] and [`offsets`] in modules of their own, and [`tls`] the cost of encryption; both take their records from [`load`].
-//! [`mirror`] measures moves from Kafka, beside [`mirror_maker`], and [`keys`] measures key lookups.
+//! [`mirror`] measures moves from Kafka, beside [`mirror_maker`], [`keys`] measures key lookups, and [`checks`] the cost of
+//! validating and verifying batches.
 //! [`brokers`] starts both brokers. [`machine`] describes the machine and keeps the page cache as full as after a long uptime.
 //! [`report`] computes medians and saves the reports.
 
 mod brokers;
+mod checks;
 mod compaction;
 mod duties;
 mod keys;
@@ -103,7 +105,10 @@ pub struct BenchOptions {
     /// Measure key lookups in 1 GB and 10 GB, beside scans and NATS.
     #[arg(long, conflicts_with_all = ["duties", "tls", "mirror"])]
     pub keys: bool,
-    /// Also save the report in target/bench, as records.md with performance.svg, or as duties.md, tls.md, mirror.md or keys.md.
+    /// Measure the cost of validating batches, verifying reads and confirming lookups, beside the build of --against and Kafka.
+    #[arg(long, requires = "against", conflicts_with_all = ["duties", "tls", "mirror", "keys"])]
+    pub checks: bool,
+    /// Also save the report in target/bench, as records.md with performance.svg, or under the name of the mode, such as keys.md.
     #[arg(long)]
     pub write: bool,
 }
@@ -161,6 +166,14 @@ pub fn run(root: &Path, options: &BenchOptions) -> Result<()> {
         mirror::run(root, &folder, options.programs(root)?, options)
     } else if options.keys {
         keys::run(root, &folder, &options.own_programs(root)?, options)
+    } else if let (true, Some(old)) = (options.checks, &options.records.against) {
+        checks::run(
+            root,
+            &folder,
+            &options.programs(root)?,
+            &find(old)?,
+            options,
+        )
     } else if options.duties {
         let brokers = Brokers::new(&folder, options.programs(root)?)?;
         duties(root, &folder, brokers, options)

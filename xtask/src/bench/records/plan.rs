@@ -17,7 +17,7 @@ pub struct RecordOptions {
     /// Compare the server with this older dlog binary instead of Kafka, in short rounds. With --complete, add it to that run. Work
     /// deferred beyond a round is not counted, so confirm a gain with --seconds 20.
     #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
-    against: Option<PathBuf>,
+    pub(in crate::bench) against: Option<PathBuf>,
     /// As --against, for the server's own code built with the profile dist.
     #[arg(long, value_name = "PATH", conflicts_with = "mirror")]
     against_dist: Option<PathBuf>,

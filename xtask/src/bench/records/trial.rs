@@ -1,11 +1,9 @@
 //! One load against one contender: creates its topics, runs its clients, and deletes the topics.
 
-use std::fs::{self, File};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use rustix::fs::{Advice, fadvise};
 
 use super::catalog::{Contender, EVERYDAY_RATE, Library, Load, PACED, Requests, Work};
 use super::client::Client;
@@ -321,14 +319,6 @@ impl Trial<'_> {
     /// Removes the segments of the backlog from the page cache. They must be synced.
     fn evict_backlog(&self) -> Result<()> {
         let Client { brokers, broker } = self.client;
-        for partition in brokers.partition_folders(broker.kind, self.backlog())? {
-            for file in fs::read_dir(partition)? {
-                let path = file?.path();
-                if path.extension().is_some_and(|extension| extension == "log") {
-                    fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
-                }
-            }
-        }
-        Ok(())
+        brokers.evict(broker.kind, self.backlog())
     }
 }
