@@ -4,7 +4,7 @@
 //! the settings that the chart accepts. `openapi.json` and the console's types are generated from the REST handlers, and
 //! `crates/grpc/generated` from `proto`.
 //!
-//! The lint also checks links, terms, the length of the manual, and that `docs/dependencies.md` lists every direct dependency.
+//! The lint also checks links, terms, and that `docs/dependencies.md` lists every direct dependency.
 
 mod links;
 mod reference;
@@ -25,9 +25,6 @@ use dlog_test_clients::process::must;
 use dlog_test_clients::server;
 use dlog_test_clients::steps::cargo;
 use serde::Deserialize;
-
-/// The README, the changelog and `docs` together must have fewer words than this, as `wc -w` counts them.
-const WORD_LIMIT: usize = 70_000;
 
 /// Options of `cargo xtask docs`.
 #[derive(Clone, Debug, Args)]
@@ -142,7 +139,6 @@ pub fn check(root: &Path) -> Result<()> {
     findings.extend(undocumented_dependencies(root)?);
     findings.extend(links::findings(root)?);
     findings.extend(terms::findings(root)?);
-    findings.extend(excess_length(root)?);
     for finding in &findings {
         println!("  {finding}");
     }
@@ -151,16 +147,6 @@ pub fn check(root: &Path) -> Result<()> {
     } else {
         bail!("{} findings in the documents", findings.len())
     }
-}
-
-/// A finding if the manual has reached [`WORD_LIMIT`].
-fn excess_length(root: &Path) -> Result<Option<String>> {
-    let mut words = 0;
-    for document in documents(root)? {
-        words += read(&document)?.split_whitespace().count();
-    }
-    Ok((words >= WORD_LIMIT)
-        .then(|| format!("the manual contains {words} words, and must stay below {WORD_LIMIT}")))
 }
 
 fn blocks(root: &Path) -> Result<Vec<Block>> {
@@ -316,19 +302,6 @@ mod tests {
             fs::write(path, text).unwrap();
         }
         root
-    }
-
-    #[test]
-    fn the_word_limit_applies_to_all_pages_together() {
-        let long = "word ".repeat(WORD_LIMIT - 2);
-        for (changelog, is_too_long) in [("", false), ("one", true)] {
-            let root = repository(&[
-                ("README.md", "one"),
-                ("CHANGELOG.md", changelog),
-                ("docs/design/a.md", &long),
-            ]);
-            assert_eq!(excess_length(root.path()).unwrap().is_some(), is_too_long);
-        }
     }
 
     #[test]

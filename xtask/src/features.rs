@@ -27,7 +27,7 @@ pub fn check(root: &Path) -> Result<()> {
 }
 
 /// The crates that the selected packages need, each with its features.
-pub fn crates(root: &Path, selection: &str, edges: &str) -> Result<BTreeSet<(String, String)>> {
+fn crates(root: &Path, selection: &str, edges: &str) -> Result<BTreeSet<(String, String)>> {
     let mut cargo = cargo_command(root, &["tree", "--locked", selection, "--edges", edges]);
     cargo.args([
         "--target=x86_64-unknown-linux-gnu",

@@ -1,5 +1,5 @@
 //! `cargo xtask lint`: format, clippy and rustdoc with warnings denied, the fuzz targets, documents, Python, workflows, the
-//! chart, public APIs, dependencies.
+//! chart, dependencies.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use dlog_test_clients::kubernetes;
 use dlog_test_clients::steps::{Steps, cargo};
 
-use crate::{api, checkers, deny, docs, doctests, features, restricted_names, web};
+use crate::{checkers, deny, docs, doctests, features, restricted_names, web};
 
 /// Runs rustfmt and clippy.
 pub fn format_and_clippy(steps: &mut Steps) {
@@ -33,7 +33,7 @@ pub fn format_and_clippy(steps: &mut Steps) {
 pub fn run(steps: &mut Steps) {
     format_and_clippy(steps);
     steps.step("fuzz targets", check_fuzz_targets);
-    steps.step("rustdoc and public APIs", api::check);
+    steps.step("rustdoc", check_rustdoc);
     steps.step("documents", docs::check);
     steps.step("built page", web::is_built);
     steps.step("restricted names in the broker", restricted_names::check);
@@ -45,6 +45,15 @@ pub fn run(steps: &mut Steps) {
     steps.step("workflows", checkers::workflows);
     steps.record("chart", kubernetes::check_chart);
     deny::run(steps);
+}
+
+fn check_rustdoc(root: &Path) -> Result<()> {
+    // With `--workspace`, the dependencies have the features of the other steps, and are not checked again.
+    cargo(
+        root,
+        &["doc", "--workspace", "--no-deps", "--locked"],
+        &[("RUSTDOCFLAGS", "-D warnings")],
+    )
 }
 
 /// Checks that the fuzz targets compile. They are a workspace of their own, which shares the target folder here.

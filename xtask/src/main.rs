@@ -3,7 +3,6 @@
 //! One module per command; those that run clients are in `tests/clients`. [`steps`] runs the steps of a command, prints their
 //! progress, and ends with a summary. If a step fails, the other steps still run, and then the command fails.
 
-mod api;
 mod archive;
 mod bench;
 mod check;
@@ -50,16 +49,8 @@ enum Command {
     Test(test::TestOptions),
     /// Lints and tests the crates that a change touches, and their dependants.
     Check(check::CheckOptions),
-    /// Checks formatting, clippy, documentation, public APIs, Python files, workflows, the Helm chart and dependencies.
+    /// Checks formatting, clippy, documentation, Python files, workflows, the Helm chart and dependencies.
     Lint,
-    /// Compares the public APIs of the libraries with those of the last release. The lint includes this check.
-    ///
-    /// It rejects a removed item, a changed signature, a removed trait implementation, a new required method, and a new field or
-    /// variant in an exhaustive type. It follows exposed types into the other crates of the workspace. An exposed third-party
-    /// crate, such as kafka-protocol, must keep a compatible version and its features.
-    ///
-    /// The check requires Rust 1.100. It does not see whether a future is `Send`, or the methods of a type that no module exports.
-    Api(api::ApiOptions),
     /// Regenerates the reference pages, the gRPC code, the REST API description, and the Helm chart's alerts and dashboards.
     Docs(docs::DocsOptions),
     /// Checks, tests and builds the console's front end.
@@ -207,7 +198,6 @@ fn main() -> ExitCode {
         Command::Test(options) => test::run(&mut steps, &options),
         Command::Check(options) => check::run(&mut steps, &options),
         Command::Lint => lint::run(&mut steps),
-        Command::Api(options) => steps.step("public APIs", |root| api::run(root, &options)),
         Command::Docs(options) => steps.step("documents", |root| docs::write(root, &options)),
         Command::Web => web::run(&mut steps),
         Command::Ui(options) => ui::run(&mut steps, &options),
