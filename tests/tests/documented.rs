@@ -8,7 +8,7 @@ mod examples;
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -19,6 +19,7 @@ use dlog_system_tests::process::{Guarded, is_installed};
 use dlog_system_tests::server::binary;
 use dlog_system_tests::wire::Connection;
 use dlog_system_tests::{CONDITION_TIMEOUT, skip};
+use dlog_test_clients::manual::Manual;
 
 use self::examples::Example;
 use crate::transaction_command::{coordinator, init};
@@ -313,12 +314,25 @@ impl Session<'_> {
 
 #[test]
 fn documented_commands_work_as_they_stand_there() {
+    run_manual(&repository());
+}
+
+#[test]
+fn commands_of_the_released_manual_still_work() {
+    run_manual(Manual::released(&repository()).unwrap().path());
+}
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn run_manual(manual: &Path) {
     let network = Network::new(HOSTS.len()).unwrap();
     let mut apart = IN_NAMESPACES.split(' ').chain(["true"]);
     let apart = Command::new(apart.next().unwrap()).args(apart).status();
     if !network.can_lose() || !apart.is_ok_and(|status| status.success()) {
         return skip(
-            "documented_commands_work_as_they_stand_there",
+            "the commands of the manual",
             "this user may not make namespaces",
         );
     }
@@ -342,7 +356,10 @@ fn documented_commands_work_as_they_stand_there() {
             network: &network,
             shells: shells.collect(),
         };
-        let mut examples: Vec<_> = documents.iter().flat_map(|it| examples::read(it)).collect();
+        let mut examples: Vec<_> = documents
+            .iter()
+            .flat_map(|it| examples::read(manual, it))
+            .collect();
         // Offline tools run after everything that needs a server, and before commands that change its data directory permanently.
         examples.sort_by_key(|example| {
             (

@@ -47,3 +47,7 @@ struct LibraryGuide;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/TESTING.md")]
 struct TestingGuide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../tests/released/e5d09b35/rust-programs.md")]
+struct ReleasedGuides;

@@ -441,7 +441,7 @@ mod tests {
     const READ_BY_7DB9643: u32 = 3;
     const READ_BY_84E6AF41: u32 = 5;
     const READ_BY_1AB28E9F: u32 = 9;
-    const READ_BY_A9D0FBAF: u32 = 13;
+    const READ_BY_E5D09B35: u32 = 14;
 
     #[test]
     fn nodes_of_released_versions_read_these_records_and_write_them() {
@@ -478,7 +478,7 @@ mod tests {
             (added("7db9643", "84e6af41"), READ_BY_7DB9643),
             (added("84e6af41", "1ab28e9f"), READ_BY_84E6AF41),
             (extended, READ_BY_1AB28E9F),
-            (newer("MetadataRecord"), READ_BY_A9D0FBAF),
+            (newer("MetadataRecord"), READ_BY_E5D09B35),
         ] {
             for sample in samples {
                 let record: MetadataRecord = serde_json::from_value(sample).unwrap();

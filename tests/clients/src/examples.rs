@@ -4,7 +4,7 @@
 //! `docs/CONDITIONAL_APPEND.md` while leaders fail. The `sh` blocks of that page, `docs/TRANSACTIONS.md`, `docs/TESTING.md`
 //! and `docs/GRPC.md` also run.
 //!
-//! *Each example prints the output that its page shows.*
+//! *Each example prints the output that its page shows*, in today's manual and in that of the last release.
 
 mod page;
 mod tickets;
@@ -24,6 +24,7 @@ use rustix::process::Signal;
 use crate::cluster::Cluster;
 use crate::compat::clients::{self, Client};
 use crate::kafka::{Distribution, ReleaseLine, SHORT_RUN_FLAGS};
+use crate::manual::Manual;
 use crate::process::{Guarded, ended, must, signal};
 use crate::steps::{Outcome, Steps};
 use crate::users::PASSWORD;
@@ -67,23 +68,31 @@ pub fn run(steps: &mut Steps, options: &ExamplesOptions) {
             .dlog
             .clone()
             .map_or_else(|| server::build(root), Ok)?;
-        let sellers = compile(root, "Tickets")?;
-        run_pages(&dlog, root, &sellers)?;
-        let programs = prepare(root)?;
-        let page = Page::read(root, "docs/CLIENTS.md")?;
-        for start in [Cluster::start_here, Cluster::start_secured] {
-            let folder = tempfile::tempdir()?;
-            let mut cluster = start(&dlog, folder.path(), 1, &SETTINGS)?;
-            exchange(&cluster, &programs, &page)?;
-            cluster.stop()?;
-        }
-        tickets::sell(&dlog, &sellers)?;
+        run_manual(&dlog, root, &Manual::Current(root.to_owned()))?;
+        run_manual(&dlog, root, &Manual::released(root)?).context("the released manual")?;
         Ok(Outcome::Passed)
     });
 }
 
+fn run_manual(dlog: &Path, root: &Path, manual: &Manual) -> Result<()> {
+    let sellers = compile(root, manual.path(), "Tickets")?;
+    run_pages(dlog, root, manual.path(), &sellers)?;
+    let programs = prepare(root, manual.path())?;
+    let page = Page::read(manual.path(), "docs/CLIENTS.md")?;
+    for start in [Cluster::start_here, Cluster::start_secured] {
+        let directory = tempfile::tempdir()?;
+        let mut cluster = start(dlog, directory.path(), 1, &SETTINGS)?;
+        exchange(&cluster, &programs, &page)?;
+        cluster.stop()?;
+    }
+    match manual {
+        Manual::Current(_) => tickets::sell(dlog, &sellers),
+        Manual::Released(_) => Ok(()),
+    }
+}
+
 /// Runs the shell commands of the pages on one node, and then the ticket seller of each language.
-fn run_pages(dlog: &Path, root: &Path, sellers: &[Vec<OsString>]) -> Result<()> {
+fn run_pages(dlog: &Path, root: &Path, manual: &Path, sellers: &[Vec<OsString>]) -> Result<()> {
     let python = clients::environment(root)?;
     let bin = tempfile::tempdir()?;
     std::os::unix::fs::symlink(dlog.canonicalize()?, bin.path().join("dlog"))?;
@@ -95,26 +104,26 @@ fn run_pages(dlog: &Path, root: &Path, sellers: &[Vec<OsString>]) -> Result<()> 
             .arg(CONDITION_TIMEOUT.as_secs().to_string())
             .args(["bash", "-e", "-o", "pipefail", "-c"])
             .args([&format!("{SHELL_PRELUDE}\n{script}"), "bash"])
-            .current_dir(root.join("examples/clients"))
+            .current_dir(manual.join("examples/clients"))
             .env("BIN", bin.path())
             .env("PYTHON", &python)
             .env("DLOG_BOOTSTRAP", cluster.bootstrap())
             .env("KAFKA_BOOTSTRAP", cluster.bootstrap());
         shell
     };
-    Page::read(root, "docs/TRANSACTIONS.md")?.run(shell)?;
-    Page::read(root, "docs/TESTING.md")?.run(shell)?;
+    Page::read(manual, "docs/TRANSACTIONS.md")?.run(shell)?;
+    Page::read(manual, "docs/TESTING.md")?.run(shell)?;
     let grpc_python = crate::grpc::python(root)?;
     let grpc_client = format!(
         "../python/lines.py --nodes {}:9640",
         cluster.network().address(0)
     );
-    Page::read(root, "docs/GRPC.md")?.run(|script| {
+    Page::read(manual, "docs/GRPC.md")?.run(|script| {
         let mut command = shell(&script.replace("lines.py", &grpc_client));
         command.env("PYTHON", &grpc_python);
         command
     })?;
-    let page = Page::read(root, "docs/CONDITIONAL_APPEND.md")?;
+    let page = Page::read(manual, "docs/CONDITIONAL_APPEND.md")?;
     page.run(shell)?;
     let sale = page.example("python tickets.py")?;
     for (number, seller) in sellers.iter().enumerate() {
@@ -130,9 +139,9 @@ fn run_pages(dlog: &Path, root: &Path, sellers: &[Vec<OsString>]) -> Result<()> 
 }
 
 /// Compiles the Java, Python and Go programs with the name of this class, and installs their libraries. Returns their commands.
-fn compile(root: &Path, class: &str) -> Result<[Vec<OsString>; 3]> {
+fn compile(root: &Path, manual: &Path, class: &str) -> Result<[Vec<OsString>; 3]> {
     let (name, target) = (class.to_lowercase(), root.join("target/compat/examples"));
-    let source = |file: String| root.join("examples/clients").join(file);
+    let source = |file: String| manual.join("examples/clients").join(file);
     let kafka = Distribution::fetch(root, ReleaseLine::Newest)?;
     let java = kafka.compile(
         &[source(format!("{class}.java"))],
@@ -157,12 +166,12 @@ fn compile(root: &Path, class: &str) -> Result<[Vec<OsString>; 3]> {
 }
 
 /// The commands of the programs in all four languages.
-fn prepare(root: &Path) -> Result<[Vec<OsString>; 4]> {
-    let [java, python, go] = compile(root, "Orders")?;
+fn prepare(root: &Path, manual: &Path) -> Result<[Vec<OsString>; 4]> {
+    let [java, python, go] = compile(root, manual, "Orders")?;
     clients::prepare(root, Client::Kafkajs)?;
     // Node.js looks for libraries beside the program.
     let script = root.join("target/compat/kafkajs/orders.cjs");
-    std::fs::copy(root.join("examples/clients/orders.cjs"), &script)?;
+    std::fs::copy(manual.join("examples/clients/orders.cjs"), &script)?;
     Ok([java, python, go, vec!["node".into(), script.into()]])
 }
 

@@ -3,6 +3,8 @@
 //! Each writes numbers to a topic of its own, and reads those of the other one. The node that is killed is the one that both talk
 //! to, and leads a partition. Every number must be there once, and those of a partition in their order. Then one of them shares a
 //! group with a Kafka client (`group`). The queue workers in Python and Node.js run last (`workers`).
+//!
+//! A second cluster runs the programs of the last release in the same way, with the `proto` files of that release.
 
 mod group;
 mod workers;
@@ -20,6 +22,7 @@ use clap::Args;
 
 use crate::cluster::Cluster;
 use crate::compat::clients::{self, Client, Prepared};
+use crate::manual::Manual;
 use crate::process::{Guarded, is_installed, must};
 use crate::server;
 use crate::steps::{Outcome, Steps};
@@ -40,6 +43,8 @@ pub struct GrpcOptions {
 
 const NODES: usize = 3;
 const PARTITIONS: usize = 3;
+/// Count of numbers that each program of the last release writes.
+const RELEASED_LINES: usize = 5_000;
 /// A long timeout, so that a slow node does not count as dead. A killed node is detected at once anyway.
 const SETTINGS: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "30000"),
@@ -82,19 +87,25 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
                 false => Outcome::Skipped(missing),
             });
         }
-        let examples = prepare(root)?;
-        let folder = root.join("target/compat/grpc-nodes");
-        if folder.exists() {
-            std::fs::remove_dir_all(&folder)?;
-        }
-        let mut cluster = Cluster::start_here(&dlog, &folder, NODES, &SETTINGS)?;
-        let judged = through_a_kill(&mut cluster, &examples, options.lines)
-            .and_then(|()| group::through_a_kill(&mut cluster, &examples[0]))
-            .and_then(|()| workers::run(root, &cluster));
-        judged.with_context(|| format!("what it left is in {}", folder.display()))?;
-        cluster.stop()?;
+        run_examples(&dlog, root, root, options.lines)?;
+        run_examples(&dlog, root, Manual::released(root)?.path(), RELEASED_LINES)
+            .context("the released examples")?;
         Ok(Outcome::Passed)
     });
+}
+
+fn run_examples(dlog: &Path, root: &Path, manual: &Path, lines: usize) -> Result<()> {
+    let examples = prepare(root, manual)?;
+    let directory = root.join("target/compat/grpc-nodes");
+    if directory.exists() {
+        std::fs::remove_dir_all(&directory)?;
+    }
+    let mut cluster = Cluster::start_here(dlog, &directory, NODES, &SETTINGS)?;
+    through_a_kill(&mut cluster, &examples, lines)
+        .and_then(|()| group::through_a_kill(&mut cluster, &examples[0]))
+        .and_then(|()| workers::run(root, manual, &cluster))
+        .with_context(|| format!("its files are in {}", directory.display()))?;
+    cluster.stop()
 }
 
 /// Installs the examples ahead of a run.
@@ -102,8 +113,8 @@ pub fn run(steps: &mut Steps, options: &GrpcOptions) {
 /// # Errors
 /// When a toolchain is missing, or an installation fails.
 pub fn install(root: &Path) -> Result<()> {
-    workers::install_node_example(root)?;
-    prepare(root).map(drop)
+    workers::install_node_example(root, root)?;
+    prepare(root, root).map(drop)
 }
 
 /// Installs the dependencies of the example in Python into the target folder. Returns the interpreter.
@@ -113,8 +124,8 @@ pub(crate) fn python(root: &Path) -> Result<PathBuf> {
 }
 
 /// Installs the dependencies of the programs into the target folder.
-fn prepare(root: &Path) -> Result<[Example; 2]> {
-    let examples = root.join("examples");
+fn prepare(root: &Path, manual: &Path) -> Result<[Example; 2]> {
+    let examples = manual.join("examples");
     let python = python(root)?.display().to_string();
     // Python's package has a protoc, too.
     let protoc = format!("{python} -m grpc_tools.protoc");

@@ -49,6 +49,7 @@ pub mod grpc;
 pub mod kafka;
 pub mod kubernetes;
 pub mod lock;
+pub mod manual;
 pub mod mirror;
 pub mod mount;
 pub mod network;

@@ -39,9 +39,8 @@ impl Example {
 }
 
 /// The `sh` blocks of a page, and the commands that its tables explain.
-pub fn read(page: &str) -> Vec<Example> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
-    let examples = parse(&std::fs::read_to_string(path).unwrap());
+pub fn read(manual: &Path, page: &str) -> Vec<Example> {
+    let examples = parse(&std::fs::read_to_string(manual.join(page)).unwrap());
     assert!(!examples.is_empty(), "{page} contains no command");
     examples
 }

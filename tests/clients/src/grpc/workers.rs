@@ -14,18 +14,17 @@ use crate::process::{Guarded, ended, must};
 use crate::retry;
 
 /// Copies the Node.js example into the target directory, installs its packages, and returns its directory.
-pub(super) fn install_node_example(root: &Path) -> Result<PathBuf> {
+pub(super) fn install_node_example(root: &Path, manual: &Path) -> Result<PathBuf> {
     let copy = root.join("target/compat/grpc-node");
     let directory = copy.join("examples/node");
-    install_node_program(&root.join("examples/node"), &directory)?;
-    if !copy.join("proto").exists() {
-        std::os::unix::fs::symlink("../../../proto", copy.join("proto"))?;
-    }
+    install_node_program(&manual.join("examples/node"), &directory)?;
+    let mut link = Command::new("ln");
+    must(link.arg("-sfn").arg(manual.join("proto")).arg(&copy))?;
     Ok(directory)
 }
 
-pub(super) fn run(root: &Path, cluster: &Cluster) -> Result<()> {
-    let directory = install_node_example(root)?;
+pub(super) fn run(root: &Path, manual: &Path, cluster: &Cluster) -> Result<()> {
+    let directory = install_node_example(root, manual)?;
     must(
         Command::new("npm")
             .args(["run", "check"])
@@ -34,7 +33,7 @@ pub(super) fn run(root: &Path, cluster: &Cluster) -> Result<()> {
     let mut node = Command::new("node");
     node.arg(directory.join("worker.mjs"));
     let mut python = Command::new(python(root)?);
-    python.arg(root.join("examples/python/worker.py"));
+    python.arg(manual.join("examples/python/worker.py"));
     for (name, command) in [("node-jobs", node), ("python-jobs", python)] {
         check(cluster, name, command).with_context(|| format!("the worker of {name}"))?;
     }
