@@ -34,7 +34,7 @@ use features::Features;
 use roll::Versions;
 
 /// The commit of the last release.
-pub const LAST_RELEASE: &str = "a9d0fbaf";
+pub const LAST_RELEASE: &str = "e5d09b35";
 
 /// Options of `cargo xtask upgrade`.
 #[derive(Clone, Debug, Args)]
@@ -145,8 +145,13 @@ fn one_run(
                     |cluster: &Cluster| own.go_on(cluster).and_then(|()| check(cluster));
                 roll::all(run, versions, program, after_each).context(way)?;
                 if *program == versions.new {
-                    commit_rule::switch_and_return(run, versions).context("with quorum commit")?;
-                    verdict::store_and_go_back(run, &versions.old).context("with a verdict")?;
+                    let lacks_quorum = options.from != LAST_RELEASE;
+                    if lacks_quorum {
+                        commit_rule::switch_and_return(run, versions)
+                            .context("with quorum commit")?;
+                    }
+                    verdict::store_and_go_back(run, &versions.old, lacks_quorum)
+                        .context("with a verdict")?;
                 }
             }
         }

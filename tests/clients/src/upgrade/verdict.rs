@@ -16,7 +16,7 @@ const FAULT: Fault = Fault::SlowSyncs(Duration::from_millis(700));
 
 /// Takes one of three current nodes back to the release `old`, and slows another until it is degraded. That node then goes back
 /// with its verdict, and must rejoin all ISRs. The controller keeps the current version.
-pub fn store_and_go_back(run: &mut Run<'_>, old: &Path) -> Result<()> {
+pub fn store_and_go_back(run: &mut Run<'_>, old: &Path, lacks_quorum: bool) -> Result<()> {
     if let Err(error) = faults::prepare(Medium::Memory) {
         skip("a verdict in a mixed cluster", &format!("{error:#}"));
         return Ok(());
@@ -34,7 +34,9 @@ pub fn store_and_go_back(run: &mut Run<'_>, old: &Path) -> Result<()> {
         .at(&run.cluster().address(controller).to_string());
     current.create_topic(TOPIC, size)?;
     roll::one(run, released, old)?;
-    commit_rule::check_refused(&current).context("quorum commit in a mixed cluster")?;
+    if lacks_quorum {
+        commit_rule::check_refused(&current).context("quorum commit in a mixed cluster")?;
+    }
 
     let fault = run.cluster().inject(sick, FAULT)?;
     retry("the verdict", || {
