@@ -7,6 +7,7 @@
 //! and routes of a release.
 
 pub mod interface;
+pub mod keys;
 pub mod queue;
 mod read;
 pub mod write;

@@ -15,7 +15,8 @@ use dlog_system_tests::process::must;
 use dlog_system_tests::produce::{now_ms, produce_request, produced_at};
 use dlog_system_tests::released::features::{Features, MIRRORED, TYPED};
 use dlog_system_tests::released::{
-    BUFFERED, ClusterData, JOURNALED, Release, STORE, buffered, interface, keep_all, queue, write,
+    BUFFERED, ClusterData, JOURNALED, Release, STORE, buffered, interface, keep_all, keys, queue,
+    write,
 };
 use dlog_system_tests::server::{Server, ServerOptions, binary};
 use dlog_system_tests::transactions::{Protocol, Step, Transaction};
@@ -229,6 +230,14 @@ fn the_queue_the_streams_group_and_all_earlier_features_of_a9d0fbaf_continue() {
     });
 }
 
+#[test]
+fn quorum_commit_the_key_index_and_all_earlier_features_of_e5d09b35_continue() {
+    continue_features("e5d09b35", |operator, _| {
+        keys::finish(operator).unwrap();
+        queue::finish(operator).unwrap();
+    });
+}
+
 /// Starts the nodes of a release, calls `check`, and continues their tiered topic, their mirror and their schemas.
 fn continue_features(name: &str, check: impl FnOnce(&Operator, &ClusterData)) {
     let (folder, release, then) = unpacked(name);
@@ -267,8 +276,22 @@ fn the_live_journal_of_a9d0fbaf_is_replayed() {
 }
 
 #[test]
+fn the_live_journal_of_e5d09b35_is_replayed() {
+    replay_journal("e5d09b35");
+}
+
+#[test]
 fn the_buffered_records_of_a9d0fbaf_are_served() {
-    let (folder, release, _) = unpacked("a9d0fbaf");
+    serve_buffered_records("a9d0fbaf");
+}
+
+#[test]
+fn the_buffered_records_of_e5d09b35_are_served() {
+    serve_buffered_records("e5d09b35");
+}
+
+fn serve_buffered_records(name: &str) {
+    let (folder, release, _) = unpacked(name);
     let (data, records) = (
         folder.path().join(BUFFERED),
         release.json("buffered.json").unwrap(),
@@ -300,6 +323,11 @@ fn the_store_of_1ab28e9f_is_recovered_and_its_interface_stays() {
 #[test]
 fn the_store_of_a9d0fbaf_is_recovered_and_its_interface_stays() {
     recover_and_compare("a9d0fbaf");
+}
+
+#[test]
+fn the_store_of_e5d09b35_is_recovered_and_its_interface_stays() {
+    recover_and_compare("e5d09b35");
 }
 
 /// The newest state has no loss, and all records. The recovered cluster has all names of that release, and its users log in.

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use super::features::{self, Features};
 use super::{
-    BUFFERED, ClusterData, JOURNALED, KEEP_OLD, Release, STORE, buffered, interface, queue,
+    BUFFERED, ClusterData, JOURNALED, KEEP_OLD, Release, STORE, buffered, interface, keys, queue,
 };
 use crate::cluster::until_whole;
 use crate::network::Network;
@@ -98,6 +98,7 @@ pub fn store(program: &Path, folder: &Path, before: &Release, release: &Release)
     features.go_on(&admin)?;
     write_schemas(&admin, folder)?;
     queue::start(&admin)?;
+    keys::start(&admin, folder)?;
     write_access_and_copies(&cli, &admin)?;
     // Changes the leaders, so that there are several epochs.
     nodes.remove(0).stop()?;
