@@ -50,7 +50,7 @@ impl Touched {
             | MetadataRecord::BrokerLeaving { .. }
             | MetadataRecord::BrokerRemoved { .. } => self.brokers = true,
             MetadataRecord::CredentialSet { .. } | MetadataRecord::CredentialRemoved { .. } => {
-                self.users = true
+                self.users = true;
             }
             MetadataRecord::TieringChanged {
                 change: TieringChange::Compared(partitions),

@@ -116,7 +116,7 @@ impl Answered {
             match batch.max_record_timestamp(DEFAULT_MAX_UNCOMPRESSED_BYTES) {
                 Ok(max_ms) if max_ms == header.max_timestamp => {}
                 Ok(max_ms) => {
-                    patch_max_timestamp(&mut bytes[begin..], header.timestamp_type(), max_ms)?
+                    patch_max_timestamp(&mut bytes[begin..], header.timestamp_type(), max_ms)?;
                 }
                 Err(error) => on_malformed(header.base_offset, error),
             }

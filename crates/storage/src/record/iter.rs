@@ -129,7 +129,7 @@ impl<'a> RecordRef<'a> {
         }))
     }
 
-    fn to_record_with(&self, own: impl Fn(&[u8]) -> Bytes) -> Record {
+    fn to_record_with(self, own: impl Fn(&[u8]) -> Bytes) -> Record {
         let mut headers = Vec::with_capacity(self.header_count);
         headers.extend(self.headers().map(|(key, value)| Header {
             key: own(key),

@@ -119,7 +119,7 @@ impl Source<'_> {
             for (offsets, _) in self.chunks(released).await? {
                 youngest_ms = youngest_ms.max(self.decoded_ms(released, &offsets).await?);
                 self.with_times(name, |times| {
-                    times.decoded = Some((offsets.end, youngest_ms))
+                    times.decoded = Some((offsets.end, youngest_ms));
                 });
                 if youngest_ms >= kept_from_ms {
                     return Ok(());
