@@ -108,7 +108,7 @@ pub fn open(
         .map_err(error::failed("create", dir))?;
     // It has the keys of users.
     if let Err(error) = disk.make_private(dir) {
-        tracing::warn!(event = "folder_not_private", dir = %dir.display(), %error, "other users of this machine can read the directory that contains the password hashes: set its mode to 0700");
+        tracing::warn!(event = "folder_not_private", dir = %dir.display(), %error, "other users of this machine can read a directory that contains records or password hashes: set its mode to 0700");
     }
     let state_machine = StateMachine::open(env, dir)?;
     let log = RaftLog::open(env, dir, voter, state_machine.state().last_applied)?;

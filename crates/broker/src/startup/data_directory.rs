@@ -120,7 +120,7 @@ fn close_subdirectories(disk: &dyn Disk, dir: &Path) -> Result<()> {
         }
     }
     if let Some((dir, error)) = failure {
-        tracing::warn!(event = "folder_not_private", dir = %dir.display(), %error, "other users of this machine can read a directory that contains records: set the mode of the data directory to 0700");
+        tracing::warn!(event = "folder_not_private", dir = %dir.display(), %error, "other users of this machine can read a directory that contains records or password hashes: set its mode to 0700");
     }
     Ok(())
 }

@@ -213,7 +213,7 @@ impl Remote {
             };
             // The next run of retention tries again.
             if let Err(error) = source.decode_ages(&manifest, kept_from_ms).await {
-                tracing::warn!(event = "retention_failed", topic = %led.partition.topic, partition = led.partition.index, %error, "offloaded records cannot be read to determine their age");
+                tracing::warn!(event = "retention_failed", topic = %led.partition.topic, partition = led.partition.index, %error, while_reading = "offloaded records", "retention failed");
             }
             led.record_times.lock().is_decoding = false;
         });
