@@ -147,7 +147,8 @@ mod tests {
         ] {
             assert_eq!(time_ms(text), Ok(ms), "{text}");
         }
-        let ago = now_ms() - time_ms("-1h").unwrap();
+        let parsed = time_ms("-1h").unwrap();
+        let ago = now_ms() - parsed;
         assert!((3_600_000..3_660_000).contains(&ago), "{ago}");
         for text in ["", "-", "x", "-5", "--1h", "2000-02-30", "tomorrow"] {
             time_ms(text).expect_err(text);
