@@ -39,7 +39,10 @@ impl Manual {
         must(tar.arg("-C").arg(directory.path()))?;
         for (file, released, upgraded) in UPGRADE_STEPS {
             let path = directory.path().join(file);
-            fs::write(&path, fs::read_to_string(&path)?.replace(released, upgraded))?;
+            fs::write(
+                &path,
+                fs::read_to_string(&path)?.replace(released, upgraded),
+            )?;
         }
         Ok(Self::Released(directory))
     }
