@@ -45,7 +45,7 @@ impl World {
             1 => self.impose(Fault::Kill(FOREVER_MS), wrong),
             _ => self.replace_disk(wrong.at)?,
         }
-        self.cure()?;
+        self.end_fault_of(wrong)?;
         self.heal()?;
         self.make_leader(wrong, AGING)?;
         self.make_leader(wrong, STAMPED)?;
