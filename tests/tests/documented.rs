@@ -314,19 +314,19 @@ impl Session<'_> {
 
 #[test]
 fn documented_commands_work_as_they_stand_there() {
-    run_manual(&repository());
+    run_manual(&Manual::Current(repository()));
 }
 
 #[test]
 fn commands_of_the_released_manual_still_work() {
-    run_manual(Manual::released(&repository()).unwrap().path());
+    run_manual(&Manual::released(&repository()).unwrap());
 }
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn run_manual(manual: &Path) {
+fn run_manual(manual: &Manual) {
     let network = Network::new(HOSTS.len()).unwrap();
     let mut apart = IN_NAMESPACES.split(' ').chain(["true"]);
     let apart = Command::new(apart.next().unwrap()).args(apart).status();
@@ -358,8 +358,16 @@ fn run_manual(manual: &Path) {
         };
         let mut examples: Vec<_> = documents
             .iter()
-            .flat_map(|it| examples::read(manual, it))
+            .flat_map(|it| examples::read(manual.path(), it))
             .collect();
+        if let Manual::Released(_) = manual {
+            // A benchmark loads the whole machine, so each runs only once.
+            let current = documents
+                .iter()
+                .flat_map(|it| examples::read(&repository(), it));
+            let benchmarks: Vec<_> = current.filter(|it| it.runs("dlog bench")).collect();
+            examples.retain(|example| benchmarks.iter().all(|it| it.commands != example.commands));
+        }
         // Offline tools run after everything that needs a server, and before commands that change its data directory permanently.
         examples.sort_by_key(|example| {
             (
