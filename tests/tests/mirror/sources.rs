@@ -64,7 +64,7 @@ fn assert_copies_past_a_deleted_marker(records: &[&str]) {
     }
     target.run(&create_from(&source));
     retry("the open transactions", || {
-        let copied = target.try_run("consume t --from beginning")?;
+        let copied = target.try_run("consume t --from beginning --uncommitted")?;
         anyhow::ensure!(copied.lines().count() == 3, "{copied}");
         Ok(())
     })
