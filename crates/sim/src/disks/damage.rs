@@ -101,7 +101,7 @@ impl Damage {
         tracing::info!(damage = ?self, ?path, position, len, "a file is damaged");
         match self {
             Self::FlippedBit | Self::FlippedHeaderBit | Self::FlippedBitIn(_) => {
-                bytes[position] ^= 1 << random.below(8)
+                bytes[position] ^= 1 << random.below(8);
             }
             Self::ZeroedSector => {
                 let start = position - position % SECTOR_BYTES;
