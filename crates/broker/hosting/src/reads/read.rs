@@ -462,7 +462,7 @@ impl FetchedPartition {
         self.log_start = log.log_start_offset();
     }
 
-    /// Whether [`Self::verify`] has work to do.
+    /// Whether `verify` has work to do.
     pub fn is_unverified(&self) -> bool {
         self.unverified.is_some()
     }
