@@ -1,6 +1,6 @@
 //! The time by which a node stamps and expires data. In a cluster, a majority of the nodes must confirm it.
 //!
-//! The watchdog brings the reports of the other nodes, and [`rule`] decides. A single node uses its wall clock. In both cases,
+//! The watchdog brings the reports of the other nodes, and `rule` decides. A single node uses its wall clock. In both cases,
 //! [`crate::expiry_clock`] then delays deletion after a jump, and saves the time.
 //!
 //! Invariants: reading the time takes no lock; no lock is held during I/O; a wall clock that jumps is ignored at once, and not only
