@@ -117,7 +117,7 @@ pub fn go_on(state: &HostState, folders: Vec<PathBuf>) {
     }
 }
 
-/// Begins the last upload of a deleted topic, and plans the removal of its folders after `file.delete.delay.ms`.
+/// Begins the last upload of a deleted topic, and plans the removal of its directories after `file.delete.delay.ms`.
 pub(crate) fn remove_later(state: &HostState, topic: Arc<TopicImage>) {
     state.remote.finish_uploads(&topic);
     let at = Instant::now() + delay(state, &topic);
