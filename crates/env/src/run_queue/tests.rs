@@ -92,7 +92,8 @@ fn wake_and_block(fixture: &Fixture, block: fn(&dyn Fn())) -> JoinHandle<()> {
     let ((wake, woken), (release, released)) = (oneshot::channel(), mpsc::channel());
     fixture.spawn(async move {
         woken.await.unwrap();
-        release.send(()).unwrap();
+        // `block` may have returned without waiting.
+        let _ = release.send(());
     });
     fixture.in_runner(move || {
         wake.send(()).unwrap();
@@ -109,13 +110,26 @@ fn a_future_that_blocks_in_place_releases_those_behind_it() {
 
 #[test]
 fn another_thread_releases_the_futures_behind_a_blocked_one() {
-    let fixture = Fixture::new();
-    let blocked = wake_and_block(&fixture, |wait| wait());
-    while !blocked.is_finished() {
-        fixture.queue.hand_over_if_late();
-        thread::sleep(MAX_DELAY);
+    static HAS_WAITED: AtomicBool = AtomicBool::new(false);
+    let deadline = Instant::now() + PATIENCE;
+    // On a busy machine, the runner can be late before the wake-up. The future then bypasses the queue, so the attempt is repeated.
+    while !HAS_WAITED.load(Ordering::SeqCst) {
+        assert!(Instant::now() < deadline, "the future is never queued");
+        let fixture = Fixture::new();
+        let blocked = wake_and_block(&fixture, |wait| {
+            let shared = CURRENT.with_borrow(Option::clone).unwrap();
+            let is_queued = !shared.state.lock().ready.is_empty();
+            if is_queued {
+                wait();
+                HAS_WAITED.store(true, Ordering::SeqCst);
+            }
+        });
+        while !blocked.is_finished() {
+            fixture.queue.hand_over_if_late();
+            thread::sleep(MAX_DELAY);
+        }
+        fixture.join(blocked).unwrap();
     }
-    fixture.join(blocked).unwrap();
 }
 
 #[test]
