@@ -111,7 +111,8 @@ pub struct ConsumeArgs {
     /// The same as --from beginning.
     #[arg(long, hide = true, conflicts_with = "from")]
     from_beginning: bool,
-    /// Stop at the first record with this timestamp or a later one, instead of at the end of the partition.
+    /// Print only records with an earlier timestamp, and none before the time in --from. Timestamps can be out of order, so each
+    /// partition is still read to its end.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms, conflicts_with = "follow")]
     until: Option<i64>,
     /// Print only records with this key.
@@ -155,6 +156,13 @@ impl ConsumeArgs {
     fn follows(&self) -> bool {
         let at_end = self.from() == Position::End && self.until.is_none();
         self.follow || at_end || self.group.is_some() || self.share_group.is_some()
+    }
+
+    /// Whether --until admits a record with this timestamp. A time in --from then also applies to each record.
+    fn is_in_time_range(&self, timestamp_ms: i64) -> bool {
+        let is_too_old = matches!(self.from, Some(Position::Timestamp(ms)) if timestamp_ms < ms);
+        self.until
+            .is_none_or(|until_ms| timestamp_ms < until_ms && !is_too_old)
     }
 
     fn names(&self) -> impl Iterator<Item = &String> {
@@ -286,7 +294,9 @@ impl<'a> Output<'a> {
             if self.is_full() || end.is_some_and(|end| record.offset >= end) {
                 return Ok(record.offset);
             }
-            self.print_record(topic, *partition, &record, None).await?;
+            if self.arguments.is_in_time_range(record.timestamp_ms) {
+                self.print_record(topic, *partition, &record, None).await?;
+            }
         }
         Ok(fetched.next_offset())
     }
