@@ -42,7 +42,7 @@ pub enum ViewRequest {
         /// The first offset of the sample.
         from: i64,
     },
-    /// Estimates of the offsets at some times, in partitions that it leads.
+    /// Estimates of the offsets that some times would have in logs sorted by timestamp, in partitions that it leads.
     OffsetsAt {
         /// Id of the topic.
         topic: Uuid,

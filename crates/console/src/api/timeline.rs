@@ -1,4 +1,4 @@
-//! The records of a topic by time, estimated from the time indexes and the headers of batches.
+//! The records of a topic by time, estimated from the time indexes and from samples of the records.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub(super) struct Density {
     partitions: Vec<PartitionDensity>,
 }
 
-/// A record counts at the highest timestamp up to its offset. Markers of transactions count as records.
+/// Each offset counts at the timestamp of its record. Markers of transactions count as records.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PartitionDensity {
@@ -66,11 +66,13 @@ struct PartitionDensity {
     before: Option<Long>,
     /// The offsets after the range.
     after: Option<Long>,
+    /// The offsets that are only in object storage. They count at about the highest timestamp up to their segment.
+    offloaded: Option<Long>,
 }
 
-/// Estimates the number of offsets in each time bucket. For up to 0.6 s, a node decompresses batches that cross a bucket
-/// boundary, if they contain at most 4 MiB per bucket. The records of other batches are spread evenly over the batch's time
-/// range. A node handles two requests at a time. Requires DESCRIBE on the topic.
+/// Estimates the number of offsets in each time bucket. Each leader starts from its time index, and corrects it with up to
+/// 16 MiB of samples for up to 1.2 s, because timestamps can be out of order. A node handles two requests at a time.
+/// Requires DESCRIBE on the topic.
 #[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/density", tag = "density", params(("topic" = String, Path), DensityQuery), responses((status = 200, body = Density))))]
 pub(super) async fn read(
     caller: Caller,
@@ -99,16 +101,18 @@ pub(super) async fn read(
         .collect();
     let (now_ms, ends) = (caller.node().now_ms(), caller.ahead(&positions).await);
     let until_ms = query.until_ms.map_or(now_ms, |it| it.0);
-    let oldest_ms = ends
-        .iter()
-        .filter_map(|it| it.as_ref()?.since_ms)
-        .fold(until_ms.saturating_sub(MIN_DEFAULT_SPAN_MS), i64::min);
-    let from_ms = query.from_ms.map_or(oldest_ms.max(0), |it| it.0);
-    let (step_ms, mut times_ms) = edges(from_ms, until_ms, buckets)?;
-    if query.from_ms.is_none() {
-        // The time of the oldest record is that of the last one in its batch.
-        times_ms[0] = i64::MIN;
-    }
+    let from_ms = match query.from_ms {
+        Some(from_ms) => from_ms.0,
+        None => {
+            let firsts = ends.iter().filter_map(|it| it.as_ref()?.since_ms);
+            let first_ms = firsts.fold(until_ms.saturating_sub(MIN_DEFAULT_SPAN_MS), i64::min);
+            let steps = (MAX_LOOKUPS / partitions.len().max(1)).min(DEFAULT_BUCKETS);
+            let times_ms = earlier_times(first_ms.max(0), until_ms, steps);
+            let found = caller.node().offsets_at(&topic, &partitions, &times_ms);
+            oldest_time(&times_ms, found.await.values())
+        }
+    };
+    let (step_ms, times_ms) = edges(from_ms, until_ms, buckets)?;
     let found = caller
         .node()
         .offsets_at(&topic, &partitions, &times_ms)
@@ -152,6 +156,25 @@ fn chosen(topic: &TopicImage, named: Option<&str>, limit: usize) -> Result<Vec<i
     named.split(',').map(partition).collect()
 }
 
+/// At most `count` ascending times from 1970 to `last_ms`, and at least these two. Their ages at `until_ms` fall by a constant factor.
+fn earlier_times(last_ms: i64, until_ms: i64, count: usize) -> Vec<i64> {
+    let (least_age, steps) = (last_ms.abs_diff(until_ms).max(1) as f64, count.max(2) - 1);
+    let factor = (until_ms as f64 / least_age).powf(1.0 / steps as f64);
+    let time_at = |step: usize| {
+        let age_ms = least_age * factor.powi(step as i32);
+        until_ms.saturating_sub(age_ms as i64).clamp(0, last_ms)
+    };
+    let between = (1..steps).rev().map(time_at);
+    [0].into_iter().chain(between).chain([last_ms]).collect()
+}
+
+/// The latest of the times that no record precedes. The first record of a partition need not be its oldest.
+fn oldest_time<'a>(times_ms: &[i64], offsets: impl Iterator<Item = &'a Vec<i64>>) -> i64 {
+    let empty_buckets = offsets.map(|it| it.windows(2).take_while(|it| it[0] == it[1]).count());
+    let found = empty_buckets.min().and_then(|at| times_ms.get(at));
+    found.or(times_ms.last()).copied().unwrap_or(0)
+}
+
 /// The length of a bucket, and the times at which the buckets begin and end.
 fn edges(from_ms: i64, until_ms: i64, buckets: usize) -> Result<(i64, Vec<i64>)> {
     if from_ms < 0 || until_ms <= from_ms {
@@ -182,5 +205,6 @@ fn row(
         before: known
             .and_then(|(offsets, ends)| Some(Long((offsets.first()? - ends.start).max(0)))),
         after: known.and_then(|(offsets, ends)| Some(Long((ends.end - offsets.last()?).max(0)))),
+        offloaded: ends.map(|it| Long(it.local_start.map_or(0, |at| (at - it.start).max(0)))),
     }
 }

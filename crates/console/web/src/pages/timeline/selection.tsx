@@ -1,17 +1,16 @@
-// The selected range of the timeline: its fields, its exact count, and the way to its records.
+// The selected range of the timeline: its fields, its count, and the way to its records.
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Failure, now, read, topicPath } from "../../api/client";
 import { usePlan } from "../../api/plan";
-import type { Density, RecordAnswer, RecordQuery } from "../../api/types";
+import type { Density } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { topicHref } from "../../lib/address";
 import { counted, whole } from "../../lib/format";
 import { parseTime, timeText } from "../../lib/time";
 import { Field } from "../../parts/dialog";
 import { Failed } from "../../parts/layout";
-import { MAX_PARTITIONS } from "../records/query";
 import { edgeMs, totals } from "./buckets";
 import type { Range } from "./lanes";
 
@@ -36,22 +35,22 @@ function peakOf(all: Density): Range {
   return [edgeMs(all, first), edgeMs(all, end < 0 ? counts.length : end)];
 }
 
-/** A search of the range says how many offsets it covers. */
+/** Counts the range as one bucket. */
 function Count({ topic, range: [from, until] }: { topic: string; range: Range }): JSX.Element {
-  const body: RecordQuery = { order: "oldest", from_ms: String(from), until_ms: String(until), limit: 1 };
-  const ask = (signal: AbortSignal): Promise<RecordAnswer> =>
-    read(topicPath(topic, "/records/query"), { body, signal, timeoutMs: TIMEOUT_MS });
+  const query = { from_ms: from, until_ms: until, buckets: 1 };
+  const ask = (signal: AbortSignal): Promise<Density> =>
+    read(topicPath(topic, "/density"), { query, signal, timeoutMs: TIMEOUT_MS });
   // A range that reaches into the future still grows.
   const { plan, failure } = usePlan(ask, [from, until, until > now()]);
   if (!plan) return failure ? <Failed action="The range is not counted" failure={failure} /> : <p class="dim">Counting…</p>;
-  const isPartial = until > now() || plan.gaps.some((gap) => gap.reason === "unavailable");
+  const known = plan.partitions.filter((it) => it.counts).length;
   return (
     <p class="row wrap">
       <b>
-        {isPartial && "At least "}
-        {counted(plan.total, "offset")}
+        About {counted(totals(plan)[0] ?? 0, "offset")}
+        {until > now() && " so far"}
       </b>
-      {plan.other_partitions > 0 && `in the first ${whole(MAX_PARTITIONS)} partitions`}
+      {known < plan.partition_count && `in ${whole(known)} of ${counted(plan.partition_count, "partition")}`}
       <a class="button" href={topicHref(topic, "records", { from: isoOf(from), until: isoOf(until), order: "oldest" })}>
         Read them
       </a>

@@ -6,7 +6,7 @@ import { now, topicPath } from "../../api/client";
 import { usePoll } from "../../api/poll";
 import type { Density, GroupDetails, GroupList, TopicDetails } from "../../api/types";
 import { address, curl, dlog, setQuery, useView, zone } from "../../frame/state";
-import { groupHref, type Query } from "../../lib/address";
+import { groupHref, type Query, topicHref } from "../../lib/address";
 import { counted, rateText, whole } from "../../lib/format";
 import { secondsText } from "../../lib/time";
 import { Failed, OlderNodes, Panel, Pick, Warning } from "../../parts/layout";
@@ -68,7 +68,8 @@ function usePosition(topic: string, id: string | undefined): Map<number, number>
 }
 
 function Notes({ all, isPresent }: { all: Density; isPresent: boolean }): JSX.Element {
-  const sum = (side: "before" | "after"): number => all.partitions.reduce((sum, row) => sum + Number(row[side] ?? 0), 0);
+  const sum = (side: "before" | "after" | "offloaded"): number =>
+    all.partitions.reduce((sum, row) => sum + Number(row[side] ?? 0), 0);
   const uncounted = all.partitions.filter((row) => !row.counts).length;
   const notes = [
     all.partitions.length < all.partition_count &&
@@ -79,12 +80,14 @@ function Notes({ all, isPresent }: { all: Density; isPresent: boolean }): JSX.El
     )}, by the timestamps of producers. Each record and each end of a transaction takes one offset.`,
     uncounted > 0 && `It lacks ${counted(uncounted, "partition")}.`,
     sum("before") > 0 && `About ${whole(sum("before"))} are older.`,
+    sum("offloaded") > 0 &&
+      `${whole(sum("offloaded"))} offsets of the topic are in object storage. Only the newest timestamp of each of their segments is known, so they can appear later than their time, or as a peak.`,
     all.is_compacted && "Compaction removes records, and their offsets still count.",
   ];
   return (
     <>
       {isPresent && sum("after") > 0 && (
-        <Warning>About {counted(sum("after"), "offset")} are not shown: they have or follow a timestamp in the future.</Warning>
+        <Warning>Timestamps in the future are not shown: about {counted(sum("after"), "offset")}.</Warning>
       )}
       <p class="item dim">{notes.filter(Boolean).join(" ")}</p>
     </>
@@ -129,7 +132,8 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
     { from_ms: all?.from_ms, until_ms: all?.until_ms, buckets: BUCKETS, partitions },
     INTERVAL_MS,
   );
-  const groups = usePoll<GroupList>("groups", { topic: name, limit: 4 }, INTERVAL_MS).data?.groups ?? [];
+  const { groups = [], page } = usePoll<GroupList>("groups", { topic: name, limit: 4 }, INTERVAL_MS).data ?? {};
+  const otherGroups = (page?.total ?? 0) - groups.length;
   const positions: Positions = [
     usePosition(name, groups[0]?.id),
     usePosition(name, groups[1]?.id),
@@ -148,6 +152,7 @@ export function TimelineTab({ topic: { name, partition_count: count } }: { topic
           <Name of={id} /> <Lag of={lag} />
         </a>
       ))}
+      {otherGroups > 0 && <a href={topicHref(name, "groups")}>+ {counted(otherGroups, "group")} without marks</a>}
     </p>
   );
   const spans = <Pick label="Time" options={SPANS} value={span as "all"} onPick={(span) => setQuery({ span })} />;
