@@ -15,6 +15,9 @@ pub(super) const MAX_PARTITIONS: usize = 1000;
 /// The offsets of the first fetch backwards.
 const FIRST_WINDOW: i64 = 64;
 
+/// A query that reads backwards defers the offsets after its time range if there are more than this many.
+const MAX_LEADING_OFFSETS: i64 = 20_000;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Cursor {
     /// A topic that is created again has other records at the same offsets.
@@ -29,6 +32,10 @@ pub(super) struct Cursor {
     /// The partitions whose range is not known yet, because their leader has not answered.
     pub(super) unknown: Vec<i32>,
     pub(super) ranges: Vec<Range>,
+    /// Offsets that are read after all `ranges`. They follow the end of the time range, so only a record whose timestamp is out
+    /// of order can match there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) deferred: Vec<Range>,
 }
 
 /// The offsets of a partition that are not delivered yet.
@@ -84,12 +91,35 @@ impl Cursor {
         cursor.filter(Self::is_sound).ok_or_else(wrong)
     }
 
-    /// Adds the ranges of partitions that were unknown.
-    pub(super) fn add(&mut self, found: Vec<Range>) {
-        self.total = self.total.saturating_add(offsets_in(&found));
+    /// Adds the ranges of partitions that were unknown. Each comes with the offset from which it may be deferred.
+    pub(super) fn add(&mut self, found: &[(Range, i64)]) {
+        let (whole, mut heads, mut tails) = (found.iter().map(|it| it.0), Vec::new(), Vec::new());
+        for (range, boundary) in found {
+            let boundary = (*boundary).clamp(range.from, range.to);
+            heads.push(Range::new(range.partition, range.from, boundary));
+            tails.push(Range::new(range.partition, boundary, range.to));
+        }
+        let offsets = offsets_in(&heads).saturating_add(offsets_in(&tails));
+        self.total = self.total.saturating_add(offsets);
         self.unknown
-            .retain(|at| found.iter().all(|range| range.partition != *at));
-        self.ranges.extend(found);
+            .retain(|at| heads.iter().all(|range| range.partition != *at));
+        if offsets_in(&tails) > MAX_LEADING_OFFSETS {
+            self.ranges.extend(heads);
+            self.deferred
+                .extend(tails.into_iter().filter(|it| it.len() > 0));
+        } else {
+            self.ranges.extend(whole);
+        }
+    }
+
+    /// Removes the finished ranges. The deferred ones follow when no other is left, or when no partition waits for another.
+    pub(super) fn advance(&mut self) {
+        self.ranges.retain(|range| range.len() > 0);
+        if self.ranges.is_empty() || self.has_failed {
+            let busy = BTreeSet::from_iter(self.ranges.iter().map(|it| it.partition));
+            let is_due = |range: &mut Range| !busy.contains(&range.partition);
+            self.ranges.extend(self.deferred.extract_if(.., is_due));
+        }
     }
 
     /// Takes out the ranges of other partitions, as long as one of `first` has offsets to read.
@@ -101,7 +131,7 @@ impl Cursor {
         self.ranges.extract_if(.., |it| !is_first(it)).collect()
     }
 
-    /// All partitions.
+    /// All partitions, except those that have only deferred offsets.
     pub(super) fn partitions(&self) -> impl Iterator<Item = i32> {
         let known = self.ranges.iter().map(|range| range.partition);
         known.chain(self.unknown.iter().copied())
@@ -112,9 +142,9 @@ impl Cursor {
         partitions.sort_unstable();
         partitions.len() <= MAX_PARTITIONS
             && partitions.is_sorted_by(|one, next| one < next)
-            && self
-                .ranges
-                .iter()
+            && self.deferred.len() <= MAX_PARTITIONS
+            && (self.ranges.iter())
+                .chain(&self.deferred)
                 .all(|it| 0 <= it.from && it.from <= it.to && it.window > 0)
     }
 }

@@ -15,6 +15,7 @@ use dlog_storage::record::{Batch, RecordRef};
 use kafka_protocol::ResponseError;
 use serde::Serialize;
 
+use super::cursor::Cursor;
 use super::decoding::Decoder;
 use super::filter::Matcher;
 use super::lane::{KeyMatches, Order, Piece};
@@ -22,7 +23,7 @@ use super::query::RecordQuery;
 use super::reading::Reading;
 use super::scan::Outcome;
 use super::shown::Uncommitted;
-use super::{MAX_BATCH_BYTES, cursor, unpacking};
+use super::{MAX_BATCH_BYTES, unpacking};
 use crate::api::error::{ApiError, Result};
 
 /// The limit of records that a leader returns for a partition. Other filters may reject them.
@@ -33,6 +34,9 @@ const SAMPLED_PARTITIONS: usize = 4;
 const SAMPLED_OFFSETS: i64 = 8;
 const SAMPLE_BYTES: i32 = 16 << 10;
 
+/// A query for a text key scans up to this many offsets instead of using the index, if keys may have a schema.
+const MAX_SCANNED_OFFSETS: i64 = 50_000;
+
 /// The state of the key index, for a query that could use it.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -41,6 +45,9 @@ pub(super) struct KeyIndex {
     is_enabled: bool,
     /// The part of the searched partitions that the index covers, from 0 to 100; null if that is not known.
     percent: Option<u8>,
+    /// Whether this response may lack records whose key has a schema, because the index contains only the bytes of keys. Repeat
+    /// the query with `ignores_key_index` to find them.
+    may_skip_encoded_keys: bool,
 }
 
 /// The searches of one request.
@@ -50,6 +57,8 @@ pub(super) struct KeySearches {
     is_enabled: bool,
     /// Whether the key also matches the JSON of a decoded key.
     is_text: bool,
+    /// Whether the registry may decode some keys to the text.
+    may_have_schemas: bool,
     /// Set when the rest of the request must fetch the records.
     needs_fetches: bool,
     /// The size of each partition that has responded, and of its unindexed part.
@@ -65,7 +74,9 @@ impl KeySearches {
         decoder: &mut Decoder,
     ) -> Option<Self> {
         let is_enabled = has_key_index(&topic.configs);
-        let key = matcher.key().filter(|_| query.order != Order::Live)?;
+        let key = matcher
+            .key()
+            .filter(|_| query.order != Order::Live && !query.ignores_key_index)?;
         let hex = matcher.exact_key(true);
         let key = match hex {
             Some(hex) => hex,
@@ -82,6 +93,7 @@ impl KeySearches {
             committed_only: query.committed_only,
             is_enabled,
             is_text: hex.is_none(),
+            may_have_schemas: false,
             needs_fetches: false,
             sizes: BTreeMap::new(),
         })
@@ -96,14 +108,16 @@ impl KeySearches {
         KeyIndex {
             is_enabled: self.is_enabled,
             percent: IndexState::of(self.sizes.values().copied()).and_then(IndexState::percent),
+            may_skip_encoded_keys: self.may_have_schemas && !self.sizes.is_empty(),
         }
     }
 
-    /// Falls back to fetches if the newest keys of the first partitions name a schema, which may belong to any subject.
+    /// A key may name a schema of any subject, and only a scan finds all such keys. Falls back to fetches if a scan is short, or
+    /// if the newest keys of the first partitions name a schema.
     pub(super) async fn check_for_schemas(
         &mut self,
         reading: &Reading<'_>,
-        ranges: &[cursor::Range],
+        cursor: &Cursor,
     ) -> Result<()> {
         let has_registry = reading
             .caller
@@ -114,7 +128,12 @@ impl KeySearches {
         if !(self.is_usable() && self.is_text && has_registry) {
             return Ok(());
         }
-        let sampled = ranges
+        if cursor.total <= MAX_SCANNED_OFFSETS {
+            self.needs_fetches = true;
+            return Ok(());
+        }
+        self.may_have_schemas = true;
+        let sampled = (cursor.ranges)
             .iter()
             .filter(|it| it.len() > 0)
             .take(SAMPLED_PARTITIONS);

@@ -33,6 +33,9 @@ pub(in crate::api) struct NewRecords {
     /// At most 100 records and 1 MiB in total.
     records: Vec<NewRecord>,
     partitioner: Option<KeyHash>,
+    /// Fails with status 404 instead of creating a missing topic.
+    #[serde(default)]
+    must_exist: bool,
 }
 
 /// The partitioner hash of Java, librdkafka or Sarama. By default `murmur2` is used, but a tombstone for a compacted topic goes
@@ -109,8 +112,8 @@ struct Ready {
     partition: Option<i32>,
 }
 
-/// Produces records with `acks=all`. A missing topic is created if automatic topic creation is enabled. Requires WRITE on the
-/// topic.
+/// Produces records with `acks=all`. A missing topic is created if automatic topic creation is enabled, unless
+/// `must_exist` is set. Requires WRITE on the topic.
 #[cfg_attr(test, utoipa::path(post, path = "/topics/{topic}/records", params(("topic" = String, Path)),
     request_body = NewRecords, responses((status = 200, body = Produced))))]
 pub(in crate::api) async fn produce(
@@ -137,6 +140,9 @@ pub(in crate::api) async fn produce(
         ),
         Some(hash) => (hash.into(), None),
     };
+    if new.must_exist {
+        caller.topic(&name)?;
+    }
     let delivered = caller
         .change(|client| send(client, &name, partitioner, &records))
         .await;

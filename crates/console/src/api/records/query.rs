@@ -39,13 +39,17 @@ pub(in crate::api) struct RecordQuery {
     /// Searches for a key in all partitions at once. By default, the partitions that clients choose for the key are read first.
     #[serde(default)]
     any_partition: bool,
+    /// Scans the topic although it has a key index, so that a text key also matches all keys that have a schema.
+    #[serde(default)]
+    pub(super) ignores_key_index: bool,
     /// The first offset in each partition. A live tail begins at the end without this and `from_ms`.
     pub(super) from_offset: Option<Long>,
     /// The offset after the last one in each partition.
     pub(super) until_offset: Option<Long>,
     /// Only records of this time or later, Unix ms.
     pub(super) from_ms: Option<Long>,
-    /// Each partition ends before its first record of this time or later, Unix ms.
+    /// Only records before this time, Unix ms. Timestamps can be out of order, so each partition is still read to its end. With
+    /// the order `newest`, more than 20,000 offsets that follow this time are read after all others.
     pub(super) until_ms: Option<Long>,
     /// A record must match all filters. The limit is 16 filters, with 16 names in all JSON paths together.
     #[serde(default)]
@@ -144,9 +148,9 @@ pub(in crate::api) async fn query(
             query.cursor.as_ref().map(|_| cursor.began_ms),
         )
         .await;
-    cursor.add(found);
+    cursor.add(&found);
     if let Some(searches) = &mut searches {
-        searches.check_for_schemas(&reading, &cursor.ranges).await?;
+        searches.check_for_schemas(&reading, &cursor).await?;
     }
     let later = cursor.postpone_all_but(&first);
     let limit = query.limit.unwrap_or(MAX_RECORDS).clamp(1, MAX_RECORDS);
@@ -171,9 +175,9 @@ pub(in crate::api) async fn query(
 
 impl RecordQuery {
     fn matcher(&self) -> Result<Matcher> {
-        if self.order == Order::Live && (self.until_offset.is_some() || self.until_ms.is_some()) {
+        if self.order == Order::Live && self.until_offset.is_some() {
             return Err(ApiError::invalid(
-                "a live tail has no end: leave out until_offset and until_ms",
+                "a live tail has no end: leave out until_offset",
             ));
         }
         Matcher::new(
@@ -220,6 +224,7 @@ impl RecordQuery {
                 total: 0,
                 unknown: partitions.iter().copied().collect(),
                 ranges: Vec::new(),
+                deferred: Vec::new(),
             });
         };
         let mut cursor = Cursor::decode(text)?;
@@ -248,7 +253,7 @@ impl RecordQuery {
 /// `later` has the ranges that the request has not scanned.
 fn answer(order: Order, mut cursor: Cursor, scan: Scan, later: Vec<Range>) -> RecordAnswer {
     let rest = scan.rest();
-    let reached_ms = if later.is_empty() {
+    let reached_ms = if later.is_empty() && cursor.deferred.is_empty() {
         scan.reached_ms()
     } else {
         None
@@ -271,15 +276,15 @@ fn answer(order: Order, mut cursor: Cursor, scan: Scan, later: Vec<Range>) -> Re
     gaps.extend(cursor.unknown.iter().map(silent));
     cursor.ranges = rest;
     cursor.ranges.extend(later);
-    cursor
-        .ranges
-        .retain(|range| order == Order::Live || range.len() > 0);
+    if order != Order::Live {
+        cursor.advance();
+    }
     RecordAnswer {
         records: scan.records,
         read,
         gaps,
         total: Long(cursor.total),
-        remaining: Long(offsets_in(&cursor.ranges)),
+        remaining: Long(offsets_in(&cursor.ranges).saturating_add(offsets_in(&cursor.deferred))),
         reached_ms: reached_ms.map(Long),
         cursor: cursor.partitions().next().map(|_| cursor.encode()),
         key_partition: None,

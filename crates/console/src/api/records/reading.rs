@@ -37,8 +37,16 @@ pub(super) struct Reading<'a> {
 
 impl Reading<'_> {
     /// The ranges that the query covers in these partitions. Partitions whose leader does not answer are left out.
+    ///
+    /// `until_ms` ends no range, because an older record can follow a later one. If the query reads backwards, each range comes
+    /// with the offset of its first record of that time or later, so that the query can begin there.
+    ///
     /// `began_ms` is the time of the first request, if this is a later one: a live tail must not begin at the current end then.
-    pub(super) async fn ranges(&self, partitions: &[i32], began_ms: Option<i64>) -> Vec<Range> {
+    pub(super) async fn ranges(
+        &self,
+        partitions: &[i32],
+        began_ms: Option<i64>,
+    ) -> Vec<(Range, i64)> {
         let query = self.query;
         let positions: Vec<_> = partitions
             .iter()
@@ -47,7 +55,8 @@ impl Reading<'_> {
         let ends = partitions.iter().zip(self.caller.ahead(&positions).await);
         let ends: Vec<_> = ends.filter_map(|(at, ends)| Some((*at, ends?))).collect();
         let answering: Vec<i32> = ends.iter().map(|(at, _)| *at).collect();
-        let until = query.until_ms.map(|it| Position::Timestamp(it.0));
+        let until = query.until_ms.filter(|_| query.order == Order::Newest);
+        let until = until.map(|it| Position::Timestamp(it.0));
         let (firsts, lasts) = tokio::join!(
             self.offsets_at(&answering, self.beginning(began_ms), i64::MIN),
             self.offsets_at(&answering, until, i64::MAX)
@@ -57,15 +66,13 @@ impl Reading<'_> {
                 .from_offset
                 .map_or(0, |it| it.0)
                 .max(*firsts.get(&partition)?);
-            let to = query
-                .until_offset
-                .map_or(i64::MAX, |it| it.0)
-                .min(*lasts.get(&partition)?);
-            Some(Range::new(
+            let to = query.until_offset.map_or(i64::MAX, |it| it.0);
+            let range = Range::new(
                 partition,
                 from.min(ends.end).max(ends.start),
                 to.min(ends.end),
-            ))
+            );
+            Some((range, *lasts.get(&partition)?))
         });
         ranges.collect()
     }

@@ -329,6 +329,7 @@ export interface PartitionDensity {
   before?: Long | null;
   counts?: number[] | null;
   leader?: number | null;
+  offloaded?: Long | null;
   partition: number;
 }
 export interface Disk {
@@ -464,6 +465,7 @@ export interface HistoryPoint {
 }
 export interface KeyIndex {
   is_enabled: boolean;
+  may_skip_encoded_keys: boolean;
   percent?: number | null;
 }
 export interface KeyLookupRequest {
@@ -601,6 +603,7 @@ export interface NewRecord {
   value_schema?: ChosenSchema | null;
 }
 export interface NewRecords {
+  must_exist?: boolean;
   partitioner?: KeyHash | null;
   records: NewRecord[];
 }
@@ -818,6 +821,7 @@ export interface RecordQuery {
   filters?: Filter[];
   from_ms?: Long | null;
   from_offset?: Long | null;
+  ignores_key_index?: boolean;
   limit?: number | null;
   order?: Order;
   partitions?: number[] | null;
