@@ -1,7 +1,7 @@
 // Writes copies of records to a topic.
 
 import { change, readIfExists, topicPath } from "../../api/client";
-import type { KeyHash, NewRecord, Produced, ShownRecord, TopicDetails } from "../../api/types";
+import type { KeyHash, NewRecord, NewRecords, Produced, ShownRecord, TopicDetails } from "../../api/types";
 import { sizeText } from "../../lib/format";
 import { headersOf, MAX_BYTES } from "./produce";
 import { bytesOf, field, wholeRecord } from "./save";
@@ -67,7 +67,8 @@ export async function sendCopies(topic: string, copies: Copy[], progress: Progre
   while (rest.length > 0) {
     const records = await firstBatch(topic, rest);
     if (progress.stop.aborted) return;
-    const { warning } = await change<Produced>("POST", topicPath(target, "/records"), { body: { records, partitioner } });
+    const body: NewRecords = { records, partitioner, must_exist: true };
+    const { warning } = await change<Produced>("POST", topicPath(target, "/records"), { body });
     progress.warning ??= warning;
     for (const copy of rest.splice(0, records.length)) progress.sent.add(copyId(copy));
   }

@@ -11,7 +11,7 @@ import { Field } from "../../parts/dialog";
 import { Failed, Pick, Warning } from "../../parts/layout";
 import { Name } from "../../parts/values";
 import { SchemaText } from "../schemas/text";
-import { type Draft, type Form, hexOfPreview, keepsBytes, type Start } from "./draft";
+import { type Draft, type Form, hexOfPreview, isNull, keepsBytes, type Start } from "./draft";
 import { TITLES } from "./part";
 import type { PartName } from "./schemas";
 
@@ -19,6 +19,7 @@ const FORMS = [
   ["schema", "JSON with schema"],
   ["text", "Text"],
   ["hex", "Hex"],
+  ["empty", "Empty"],
   ["null", "Null"],
 ] as const;
 
@@ -112,8 +113,9 @@ interface Props {
 export function DraftField({ part, subjects, start, draft, onChange }: Props): JSX.Element {
   const { form, choice } = draft;
   const isKeptEncoded = keepsBytes(draft, start) && start.original?.decoded;
-  const isRaw = (form === "text" || form === "hex") && !(isKeptEncoded && !isKeptEncoded.is_pasted);
-  const type = (text: string): void => onChange({ ...draft, text, form: form !== "null" ? form : choice ? "schema" : "text" });
+  const [sendsNull, hasText] = [isNull(part, draft, start), form !== "null" && form !== "empty"];
+  const isRaw = form !== "schema" && !sendsNull && !(isKeptEncoded && !isKeptEncoded.is_pasted);
+  const type = (text: string): void => onChange({ ...draft, text, form: hasText ? form : choice ? "schema" : "text" });
   return (
     <div class="bytes">
       <Field label={TITLES[part]}>
@@ -121,14 +123,14 @@ export function DraftField({ part, subjects, start, draft, onChange }: Props): J
           name={part}
           rows={part === "key" ? Math.min(3, start.draft.text.split("\n").length) : 6}
           spellcheck={false}
-          value={draft.text}
-          placeholder={form === "null" || (form === "schema" && part === "key") ? "null" : ""}
+          value={hasText ? draft.text : ""}
+          placeholder={sendsNull ? "null" : form === "schema" ? "" : "empty"}
           onInput={(event) => type(event.currentTarget.value)}
         />
       </Field>
       <Pick
         label={`Form of the ${part}`}
-        options={choice ? FORMS : FORMS.slice(1)}
+        options={FORMS.filter(([it]) => (it !== "schema" || choice) && (it !== "empty" || part === "key"))}
         value={form}
         onPick={(form) => onChange(withForm(draft, form, start))}
       />

@@ -9,8 +9,8 @@ import { messageAt, messagesOf } from "../../lib/protobuf";
 import { field, readDecoded } from "./save";
 import type { PartName } from "./schemas";
 
-/** `schema` is JSON that the node encodes. */
-export type Form = "schema" | "text" | "hex" | "null";
+/** `schema` is JSON that the node encodes. `empty` is a key without bytes. */
+export type Form = "schema" | "text" | "hex" | "empty" | "null";
 
 export interface Draft {
   form: Form;
@@ -46,8 +46,9 @@ function expectedSubject(topic: string, part: PartName, subjects: string[]): str
 }
 
 /** Text fields would drop carriage returns, so such text begins as hex. */
-function bytesDraft(preview: Preview | null | undefined): Draft {
+function bytesDraft(part: PartName, preview: Preview | null | undefined): Draft {
   if (!preview) return { form: "null", text: "" };
+  if (part === "key" && preview.bytes === 0) return { form: "empty", text: "" };
   if (preview.hex == null && preview.text != null && !preview.text.includes("\r")) return { form: "text", text: preview.text };
   return { form: "hex", text: hexOfPreview(preview) };
 }
@@ -76,7 +77,7 @@ export async function startOf(topic: string, part: PartName, subjects: string[],
   const expected = expectedSubject(topic, part, subjects);
   const choice = expected ? { subject: expected } : undefined;
   if (like) {
-    const draft = (await decodedDraft(topic, part, like)) ?? { ...bytesDraft(like[part]), choice };
+    const draft = (await decodedDraft(topic, part, like)) ?? { ...bytesDraft(part, like[part]), choice };
     return { draft, expected, original: like[part] };
   }
   return { draft: { form: choice ? "schema" : part === "key" ? "null" : "text", text: "", choice }, expected };
@@ -90,14 +91,21 @@ export function keepsBytes(draft: Draft, { draft: first, original }: Start): boo
   return draft.form !== "schema" || JSON.stringify(draft.choice) === JSON.stringify(first.choice);
 }
 
-/** The schema with which the node encodes the draft. An empty key is null. */
+/** A key whose field is blank is null. All records with an empty key would go to one partition, and compact each other. */
+export function isNull(part: PartName, draft: Draft, start: Start): boolean {
+  const isBlank = draft.form !== "empty" && !(draft.form === "text" ? draft.text : draft.text.trim());
+  return draft.form === "null" || (part === "key" && isBlank && !keepsBytes(draft, start));
+}
+
+/** The schema with which the node encodes the draft. */
 export function encodingOf(part: PartName, draft: Draft, start: Start): ChosenSchema | undefined {
-  const isNull = part === "key" && !draft.text.trim();
-  return draft.form === "schema" && !isNull && !keepsBytes(draft, start) ? draft.choice : undefined;
+  return draft.form === "schema" && !isNull(part, draft, start) && !keepsBytes(draft, start) ? draft.choice : undefined;
 }
 
 export function recordFields(part: PartName, draft: Draft, start: Start): object {
   if (keepsBytes(draft, start)) return field(part, start.original);
+  if (isNull(part, draft, start)) return {};
+  if (draft.form === "empty") return { [part]: "" };
   if (draft.form === "text") return { [part]: draft.text };
   if (draft.form === "hex") return { [`${part}_hex`]: draft.text };
   const choice = encodingOf(part, draft, start);

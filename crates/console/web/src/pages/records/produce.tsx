@@ -1,7 +1,7 @@
 import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, Failure, now, read, topicPath } from "../../api/client";
+import { change, Failure, now, read, readIfExists, topicPath } from "../../api/client";
 import { useOnce } from "../../api/poll";
 import { SUBJECT_LIST, type SubjectList } from "../../api/registry";
 import type {
@@ -9,6 +9,7 @@ import type {
   KeyHash,
   NewHeader,
   NewRecord,
+  NewRecords,
   Preview,
   Produced,
   RecordAnswer,
@@ -16,10 +17,11 @@ import type {
   ShownRecord,
 } from "../../api/types";
 import { dlog } from "../../frame/state";
-import { hexOf, parsePairs, parseWhole, sentence } from "../../lib/format";
+import { hexOf, parseWhole, sentence, whole } from "../../lib/format";
+import { headerLines, parseHeaders } from "../../lib/headers";
 import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
 import { Failed, Warning } from "../../parts/layout";
-import { encodingOf, keepsBytes, recordFields, type Start, schemaHeader, startOf } from "./draft";
+import { encodingOf, isNull, keepsBytes, recordFields, type Start, schemaHeader, startOf } from "./draft";
 import { DraftField } from "./draft-field";
 import { field as fieldOf } from "./save";
 
@@ -93,12 +95,12 @@ async function isWritten(topic: string, record: NewRecord, sinceMs: number): Pro
   return false;
 }
 
-function writing(topic: string, record: NewRecord, partitioner?: KeyHash): Change {
+function writing(topic: string, record: NewRecord, options: Omit<NewRecords, "records">): Change {
   const sentMs = now();
   let produced: Produced | undefined;
   return {
     send: async () => {
-      produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record], partitioner } });
+      produced = await change<Produced>("POST", topicPath(topic, "/records"), { body: { records: [record], ...options } });
     },
     isMade: () => isWritten(topic, record, sentMs),
     done: () => {
@@ -133,17 +135,25 @@ interface Props {
 }
 
 interface Prepared {
+  /** Whether the topic existed when the dialog was opened. The dialog creates only a topic that it has announced. */
+  exists: boolean;
   subjects: string[];
+  /** The number of all subjects of the topic. */
+  subjectCount: number;
   starts: Record<"key" | "value", Start>;
   /** The reason why the subjects are unknown. Records can be written without the registry. */
   failure?: Failure;
 }
 
 async function prepared(topic: string, like?: ShownRecord): Promise<Prepared> {
-  const list = await read<SubjectList>(SUBJECT_LIST, { query: { topic, limit: MAX_SUBJECTS } }).catch(Failure.of);
+  const [list, details] = await Promise.all([
+    read<SubjectList>(SUBJECT_LIST, { query: { topic, limit: MAX_SUBJECTS } }).catch(Failure.of),
+    readIfExists(topicPath(topic), { limit: 0 }),
+  ]);
   const subjects = list instanceof Failure ? [] : list.subjects.map((it) => it.subject);
   const [key, value] = await Promise.all([startOf(topic, "key", subjects, like), startOf(topic, "value", subjects, like)]);
-  return { subjects, starts: { key, value }, failure: list instanceof Failure ? list : undefined };
+  const [subjectCount, failure] = list instanceof Failure ? [0, list] : [list.total, undefined];
+  return { exists: details !== undefined, subjects, subjectCount, starts: { key, value }, failure };
 }
 
 export function ProduceDialog(props: Props): JSX.Element | null {
@@ -153,39 +163,44 @@ export function ProduceDialog(props: Props): JSX.Element | null {
   return (
     <Dialog title={`Produce to ${props.topic}`} onClose={props.onClose}>
       <div>
-        <Failed action="Cannot read the record's schema" failure={failure} />
+        <Failed action="Cannot read the topic or the record's schema" failure={failure} />
         {failure.isTemporary && "The console keeps retrying."}
       </div>
     </Dialog>
   );
 }
 
-function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props & Prepared): JSX.Element {
+function ProduceForm({ topic, like, exists, subjects, subjectCount, starts, failure, onClose }: Props & Prepared): JSX.Element {
   const [drafts, setDrafts] = useState({ key: starts.key.draft, value: starts.value.draft });
   const [keyChoice, valueChoice] = PARTS.map((part) => encodingOf(part, drafts[part], starts[part]));
   // An encoded part gets the id of its schema as a prefix. A header with the old schema would contradict it.
   const outdated = [keyChoice && schemaHeader("key"), valueChoice && schemaHeader("value")];
   const headers = like ? headersOf(like) : [];
-  const headerLines = headers.map(({ key, value }) => `${key}=${value?.replace(/[\r\n]/g, " ") ?? ""}`).join("\n");
+  const hasKey = !isNull("key", drafts.key, starts.key);
   // Another key may belong in another partition.
-  const isSameKey = like?.key ? keepsBytes(drafts.key, starts.key) : drafts.key.form === "null";
+  const isSameKey = like?.key ? keepsBytes(drafts.key, starts.key) : !hasKey;
   const [typedPartition, setTypedPartition] = useState<string>();
   const partition = typedPartition ?? (like && isSameKey ? String(like.partition) : "");
   const prepare = (field: (name: string) => string): Change => {
-    const given =
-      field("headers") === headerLines ? headers : parsePairs(field("headers"), "header").map(([key, value]) => ({ key, value }));
+    const given = parseHeaders(field("headers"), headers);
     const record = {
       ...recordFields("key", drafts.key, starts.key),
       ...recordFields("value", drafts.value, starts.value),
       headers: given.filter(({ key }) => !outdated.includes(key)),
       partition: partition.trim() ? Number(parseWhole(partition, "The partition")) : null,
     };
-    return writing(topic, record, hashOf(field("hash")));
+    return writing(topic, record, { partitioner: hashOf(field("hash")), must_exist: exists });
   };
   const command = (field: (name: string) => string): string | undefined =>
     encodeCommand(topic, keyChoice, valueChoice, hashOf(field("hash")));
   return (
     <ChangeDialog title={`Produce to ${topic}`} submit="Produce" prepare={prepare} command={command} onClose={onClose}>
+      {!exists && <Warning>The topic {topic} does not exist. This record creates it, with the default settings.</Warning>}
+      {subjectCount > subjects.length && (
+        <Warning>
+          Only the first {subjects.length} of the topic's {whole(subjectCount)} subjects are offered.
+        </Warning>
+      )}
       {failure && <Warning>The schemas of this topic are unknown, so nothing is encoded. {sentence(failure.message)}</Warning>}
       {PARTS.map((part) => (
         <DraftField
@@ -198,8 +213,8 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
         />
       ))}
       <div class="halves">
-        <Field label="Headers" hint="name=value, one on each line.">
-          <textarea name="headers" rows={2} defaultValue={headerLines} />
+        <Field label="Headers" hint="name=value, name:hex=00ff or name:null=, one on each line.">
+          <textarea name="headers" rows={Math.min(6, headers.length + 2)} defaultValue={headerLines(headers)} />
         </Field>
         <Field label="Partition" hint="By default, the key determines the partition.">
           <input
@@ -210,7 +225,7 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
           />
         </Field>
       </div>
-      {!partition.trim() && drafts.key.form !== "null" && (
+      {!partition.trim() && hasKey && (
         <Field
           label="Partitioner"
           hint="The default matches the Java client. A tombstone for a compacted topic goes to the partitions that contain its key."
@@ -220,8 +235,8 @@ function ProduceForm({ topic, like, subjects, starts, failure, onClose }: Props 
           </select>
         </Field>
       )}
-      {headers.some((header) => header.value == null || /[\r\n]/.test(header.value)) && (
-        <Warning>Some headers are not text, or have several lines. They stay as they are unless you edit the headers.</Warning>
+      {headers.some((header) => /[\r\n]/.test(header.value ?? "")) && (
+        <Warning>Line breaks in headers are shown as spaces. A header keeps them unless you edit its line.</Warning>
       )}
     </ChangeDialog>
   );
