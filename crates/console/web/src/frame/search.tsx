@@ -3,10 +3,10 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { usePoll } from "../api/poll";
-import type { GroupList, TopicList } from "../api/types";
+import type { GroupList, NodeList, TopicList } from "../api/types";
 import { groupHref, href, topicHref } from "../lib/address";
 import { Dialog } from "../parts/dialog";
-import { HiddenCharacters } from "../parts/layout";
+import { Failed, HiddenCharacters } from "../parts/layout";
 import { moveFocus } from "../parts/table";
 import { Name } from "../parts/values";
 import { overview } from "./state";
@@ -18,10 +18,11 @@ const REFRESH_MS = 30_000;
 export function Search({ onClose }: { onClose: () => void }): JSX.Element {
   const [text, setText] = useState("");
   const query = { filter: text, sort: "name", limit: LIMIT };
-  const topics = usePoll<TopicList>("topics", query, REFRESH_MS).data;
-  const groups = usePoll<GroupList>("groups", query, REFRESH_MS).data;
+  const { data: topics, failure: topicFailure } = usePoll<TopicList>("topics", query, REFRESH_MS);
+  const { data: groups, failure = topicFailure } = usePoll<GroupList>("groups", query, REFRESH_MS);
   const has = (name: string): boolean => name.toLowerCase().includes(text.trim().toLowerCase());
-  const nodes = overview.value?.nodes.filter((node) => has(`node ${node.id} ${node.address ?? ""} ${node.rack ?? ""}`)) ?? [];
+  const allNodes = usePoll<NodeList>("nodes", undefined, REFRESH_MS).data?.nodes ?? overview.value?.nodes;
+  const nodes = allNodes?.filter((node) => has(`node ${node.id} ${node.address ?? ""} ${node.rack ?? ""}`)) ?? [];
   // The answers may still be those to an earlier text.
   const results = [
     ...(topics?.topics ?? []).map(({ name }) => ({ kind: "topic", name, target: topicHref(name) })).filter((it) => has(it.name)),
@@ -52,7 +53,8 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
             <small>{kind}</small>
           </a>
         ))}
-        {results.length === 0 && <p class="dim">No topic, group or node matches.</p>}
+        {results.length === 0 && topics && groups && !failure && <p class="dim">No topic, group or node matches.</p>}
+        <Failed action="Cannot search all topics and groups" failure={failure} />
         {text.trim() && (
           <a class="open row" href={href(["follow"], { key: text.trim() })} onClick={onClose}>
             <span class="grow cut">
@@ -61,7 +63,9 @@ export function Search({ onClose }: { onClose: () => void }): JSX.Element {
             <small>key</small>
           </a>
         )}
-        {(topics?.page.next != null || groups?.page.next != null) && <small>There are more. Type more of the name.</small>}
+        {(topics?.page.next != null || groups?.page.next != null || nodes.length > LIMIT) && (
+          <small>There are more. Type more of the name.</small>
+        )}
       </form>
     </Dialog>
   );

@@ -13,14 +13,16 @@ import { Field } from "../parts/dialog";
 import { Failed, Head, Panel, Warning } from "../parts/layout";
 import { type Column, Table } from "../parts/table";
 import { Name, Num } from "../parts/values";
-import { KeyIndexNote } from "./records/key-index";
+import { EncodedKeys, KeyIndexNote } from "./records/key-index";
 import { recordCommand } from "./records/query";
-import { NOTHING, type Results, readOn } from "./records/reader";
+import { isComplete, NOTHING, type Results, readOn } from "./records/reader";
 import { pastedSchemas } from "./records/schemas";
 import { Line, recordId, Uncommitted } from "./records/table";
 import { Axis } from "./timeline/lanes";
 
 const MAX_TOPICS = 20;
+/** The search of a topic stops after this many records. */
+const MAX_RECORDS = 1000;
 /** A node runs four searches at a time, for all users. */
 const PARALLEL = 2;
 const LIST_INTERVAL_MS = 3_600_000;
@@ -37,8 +39,8 @@ function namesOf(text = ""): string[] {
 
 /** The parameter that finds the key in the records tab. */
 function keyFilter(): Query {
-  const { key, hex } = address.value.query;
-  return { [hex ? "key.hex" : "key"]: key };
+  const { key, hex, scan } = address.value.query;
+  return { [hex ? "key.hex" : "key"]: key, scan };
 }
 
 /** Runs the searches, and keeps the results of those whose query stays the same. */
@@ -54,10 +56,11 @@ function useSearches(searches: [string, RecordQuery][]): { results: Results[]; i
     const work = async (): Promise<void> => {
       for (let next = waiting.shift(); next && !stop.signal.aborted; next = waiting.shift()) {
         const key = JSON.stringify(next);
-        await readOn(...next, NOTHING, stop.signal, (results) => {
+        const show = (results: Results): void => {
           known.current.set(key, results);
           setAnswers((count) => count + 1);
-        });
+        };
+        await readOn(...next, NOTHING, stop.signal, show, MAX_RECORDS);
       }
     };
     setRunning(stop);
@@ -111,21 +114,22 @@ function Form({ topics }: { topics: string[] }): JSX.Element {
 /** Says what the search of a topic has covered. */
 function Coverage({
   topic,
-  results: { answer, count, failure, gaps },
+  results: { answer, count, failure, gaps, maySkipEncodedKeys },
   isReading,
 }: {
   topic: string;
   results: Results;
   isReading: boolean;
 }): JSX.Element {
-  if (failure && !failure.isTemporary) return <span class="bad">{sentence(failure.message)}</span>;
+  if (failure && !(failure.isTemporary && answer)) return <span class="bad">{sentence(failure.message)}</span>;
   if (!answer) return <>{isReading ? "Waiting." : "Not searched."}</>;
   const done = String(BigInt(answer.total) - BigInt(answer.remaining));
   return (
     <>
-      {counted(count, "record")} in {answer.cursor === null ? "" : `the newest ${whole(done)} of `}
+      {counted(count, "record")} in {answer.cursor === null ? "" : `${whole(done)} of `}
       {counted(answer.total, "offset")}
       {answer.other_partitions > 0 ? " of 1,000 partitions. " : ". "}
+      {maySkipEncodedKeys && "Encoded keys are left out. "}
       {(gaps.length > 0 || (answer.cursor !== null && !isReading)) && (
         <a class="underlined" href={topicHref(topic, "records", { ...keyFilter(), from: address.value.query.from })}>
           {gaps.length > 0 ? "The search has gaps" : "Continue in the topic"}
@@ -207,22 +211,31 @@ function Records({ found }: { found: Found[] }): JSX.Element {
 }
 
 /** The topics of the address. Without them: the topic that the user came from, and the busiest ones. */
-function useTopics(): { topics: string[]; leftOut: number } {
+function useTopics(): { topics: string[]; leftOut: number; failure?: Failure } {
   const { topics: named, origin } = address.value.query;
-  const { data } = usePoll<TopicList>(named ? undefined : "topics", { sort: "traffic", limit: MAX_TOPICS }, LIST_INTERVAL_MS);
+  const { data, failure } = usePoll<TopicList>(
+    named ? undefined : "topics",
+    { sort: "traffic", limit: MAX_TOPICS },
+    LIST_INTERVAL_MS,
+  );
   const all = namesOf(named ?? (data && [origin, ...data.topics.map((it) => it.name)].join()));
   const topics = all.slice(0, MAX_TOPICS);
-  return { topics, leftOut: (named ? all.length : (data?.page.total ?? 0)) - topics.length };
+  return {
+    topics,
+    leftOut: (named ? all.length : (data?.page.total ?? 0)) - topics.length,
+    failure: named ? undefined : failure,
+  };
 }
 
 export function FollowPage(): JSX.Element {
-  const { key, from, hex } = address.value.query;
-  const { topics, leftOut } = useTopics();
+  const { key, from, hex, scan } = address.value.query;
+  const { topics, leftOut, failure } = useTopics();
   const fromMs = Date.parse(from ?? "");
   const query: RecordQuery = {
     order: "newest",
     filters: [{ field: "key", test: "is", text: key, is_hex: Boolean(hex) }],
     from_ms: Number.isNaN(fromMs) ? undefined : String(fromMs),
+    ignores_key_index: scan ? true : undefined,
   };
   const searched = key === undefined ? [] : topics;
   const { results, isReading, stop } = useSearches(searched.map((topic) => [topic, { ...query, schemas: pastedSchemas(topic) }]));
@@ -235,16 +248,21 @@ export function FollowPage(): JSX.Element {
     return all.sort((one, other) => one.ms - other.ms);
   }, [searched.join(), ...results]);
   const withKey = [...new Set(found.map((it) => it.topic))];
+  const unfinished = results.filter((it) => !isComplete(it, query) && it.failure?.code !== "not_found").length;
+  const isLowerBound = !isReading && (unfinished > 0 || leftOut > 0);
+  const amount = `${isLowerBound ? "at least " : ""}${counted(found.length, "record")} in ${counted(withKey.length, "topic")}`;
+  const since = query.from_ms ? ` since ${timeText(fromMs, zone.value)}` : "";
   const title =
-    key === undefined
+    key === undefined || searched.length === 0
       ? "Follow a key"
-      : [
-          <Name key="key" of={key} />,
-          ` has ${counted(found.length, "record")} in ${counted(withKey.length, "topic")}${isReading ? " so far" : ""}.`,
-        ];
+      : [<Name key="key" of={key} />, ` has ${amount}${since}${isReading ? " so far" : ""}.`];
+  const facts =
+    !isReading && unfinished > 0
+      ? `The search is incomplete in ${counted(unfinished, "topic")}, as the list of searches shows.`
+      : "The partitions that clients usually choose for the key are searched first, and then the others.";
   return (
     <>
-      <Head title={title} facts="All partitions are searched. Those that clients usually choose for the key come first.">
+      <Head title={title} facts={facts}>
         {isReading && (
           <button type="button" onClick={stop}>
             Stop
@@ -253,7 +271,9 @@ export function FollowPage(): JSX.Element {
       </Head>
       <div class="stack">
         <Form topics={topics} />
+        <Failed action="Cannot list the topics" failure={failure} />
         {leftOut > 0 && <Warning>{counted(leftOut, "further topic")} left out. Enter the topics to search.</Warning>}
+        {results.some((it) => it.maySkipEncodedKeys) && <EncodedKeys />}
         {found.length > 0 && (
           <Panel>
             <Dots topics={withKey} found={found} />

@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { apiAddress, Failure, now } from "../../api/client";
+import { apiAddress, Failure } from "../../api/client";
 import type { Preview, ShownRecord } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { href, type Query, topicHref } from "../../lib/address";
@@ -88,19 +88,13 @@ export function Details({ topic, id, listed, blocked, onProduce, onSend }: Props
               Send to…
             </Action>
             {record.key && !record.key.is_cut && (
-              <a href={href(["follow"], { ...followed(record.key), origin: topic, from: dayBefore(record) })}>Follow this key</a>
+              <a href={href(["follow"], { ...followed(record.key), origin: topic })}>Follow this key</a>
             )}
           </footer>
         )}
       </Panel>
     </div>
   );
-}
-
-/** A key is followed from a day before its record on. */
-function dayBefore({ timestamp_ms }: ShownRecord): string | null {
-  const ms = Math.min(Number(timestamp_ms), now()) - 86_400_000;
-  return ms > 0 ? new Date(ms).toISOString() : null;
 }
 
 /** A key of the registry is followed by its JSON, because its bytes have a schema id that other topics may lack. */

@@ -10,7 +10,7 @@ import { parseComparison, wordsOf } from "../../lib/comparison";
 import { hexOfInteger, parsePartitions, parseWhole } from "../../lib/format";
 import { parseTime, timeText } from "../../lib/time";
 import { Icon } from "../../parts/icon";
-import { Failed, HiddenCharacters } from "../../parts/layout";
+import { Failed, HiddenCharacters, Warning } from "../../parts/layout";
 import { Name } from "../../parts/values";
 import { filterOf, MAX_PARTITIONS, type Params } from "./query";
 
@@ -31,7 +31,11 @@ const KINDS = new Map<string, [string, string?]>([
   ["value.null", ["Value is null"]],
   ["key.null", ["Key is null"]],
   ["committed", ["Only committed transactions"]],
+  ["scan", ["Without the key index"]],
 ]);
+
+/** A record can contain several texts, so a further filter of these kinds is added to the first. */
+const REPEATABLE = ["value.has", "value.like", "key.has"];
 
 /** As `filterOf`, but `null` for a wrong comparison. */
 export function validFilter(name: string, text: string): Filter | null | undefined {
@@ -42,12 +46,13 @@ export function validFilter(name: string, text: string): Filter | null | undefin
   }
 }
 
-/** A field has one value, so an equality replaces an earlier one. */
+/** A JSON field has one value, so an equality replaces an earlier one. A header or a path with `*` can have several values. */
 function comparisonParams(field: "json" | "header", expression: string, params: Params): Query {
   const added = parseComparison(field, expression);
   const isEquality = (it?: Filter | null): boolean =>
     it?.field === field && it.name === added.name && ["is", "equal"].includes(it.test);
-  const replaced = Object.entries(params).filter(([name, text]) => added.test === "equal" && isEquality(validFilter(name, text)));
+  const isExclusive = field === "json" && added.test === "equal" && !added.name.includes("*");
+  const replaced = Object.entries(params).filter(([name, text]) => isExclusive && isEquality(validFilter(name, text)));
   return { ...Object.fromEntries(replaced.map(([name]) => [name, null])), [`${field}:${expression.trim()}`]: "" };
 }
 
@@ -57,6 +62,7 @@ function paramsOf(kind: string, text: string, params: Params): Query {
   if (kind === "from" || kind === "until") return { [kind]: new Date(parseTime(text, zone.value, now())).toISOString() };
   if (kind === "offset") return { offset: parseWhole(text, "The offset"), order: "oldest" };
   if (kind === "key.long") return { "key.hex": hexOfInteger(text) };
+  if (REPEATABLE.includes(kind) && kind in params && params[kind] !== text) return { [`${kind}:${text}`]: "" };
   if (kind === "partitions") parsePartitions(text, MAX_PARTITIONS);
   return kind === "json" || kind === "header" ? comparisonParams(kind, text, params) : { [kind]: text };
 }
@@ -67,10 +73,25 @@ function described(name: string, text: string): [string, string?] | undefined {
   if (filter === null) return [name, text || undefined];
   if (filter?.name) return [`${KINDS.get(filter.field)?.[0]} ${filter.name} ${wordsOf(filter.test)}`, filter.text];
   if (name === "key.long") return undefined;
+  const repeated = REPEATABLE.find((kind) => name.startsWith(`${kind}:`));
+  if (repeated) return described(repeated, filter?.text ?? "");
   const [title, example] = KINDS.get(name) ?? (filter ? ["Value is", text] : []);
   const ms = name === "from" || name === "until" ? Date.parse(text) : Number.NaN;
   if (!title) return undefined;
   return example === undefined ? [title] : [title, Number.isNaN(ms) ? text : timeText(ms, zone.value)];
+}
+
+/** The filters that cannot apply together with the one that is being typed. */
+function replacedBy(kind: string, text: string, params: Params): string[] {
+  try {
+    const changed = Object.entries(text ? paramsOf(kind, text, params) : {});
+    return changed.flatMap(([name, value]) => {
+      const old = params[name];
+      return old === undefined || old === String(value) ? [] : (described(name, old)?.join(" ") ?? []);
+    });
+  } catch {
+    return [];
+  }
 }
 
 function Token({ name, text }: { name: string; text: string }): JSX.Element | null {
@@ -131,6 +152,11 @@ export function Filters({ params }: { params: Params }): JSX.Element {
         )}
         <button type="submit">Add filter</button>
       </form>
+      {replacedBy(kind, text, params).map((filter) => (
+        <Warning key={filter}>
+          This replaces the filter “<bdi>{filter}</bdi>”, because only one of them can apply.
+        </Warning>
+      ))}
       <HiddenCharacters text={text} />
       <Failed action="The filter is not set" failure={failure} />
     </>

@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { topicPath } from "../../api/client";
 import { usePoll } from "../../api/poll";
 import type { Density, RecordQuery } from "../../api/types";
+import { whole } from "../../lib/format";
 import { bars, bucketOf, edgeMs, scaled, totals } from "../timeline/buckets";
 import { Axis } from "../timeline/lanes";
 import type { Reader } from "./reader";
@@ -33,6 +34,7 @@ export function Histogram({
   const isRead = (at: number): boolean =>
     answer.cursor === null || (query.order === "oldest" ? edgeMs(data, at) <= reachedMs : edgeMs(data, at + 1) > reachedMs);
   const matched = new Set(query.filters?.length ? records.map((it) => Math.max(0, bucketOf(data, Number(it.timestamp_ms)))) : []);
+  const searched = query.partitions?.length ?? data.partition_count;
   const summary = `Records by time. ${Math.floor(done * 100)}% are read, and blue bars contain matches.`;
   return (
     <div class="scanned">
@@ -54,6 +56,11 @@ export function Histogram({
         />
       </svg>
       <Axis fromMs={Number(data.from_ms)} untilMs={Number(data.until_ms)} />
+      {data.partitions.length < searched && (
+        <small>
+          The bars show {data.partitions.length} of {whole(searched)} partitions.
+        </small>
+      )}
     </div>
   );
 }

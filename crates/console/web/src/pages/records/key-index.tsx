@@ -4,9 +4,9 @@ import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { change, read, topicPath } from "../../api/client";
 import type { RecordAnswer, TopicChange, TopicSettings } from "../../api/types";
-import { dlog } from "../../frame/state";
+import { dlog, setQuery } from "../../frame/state";
 import { type Change, ChangeDialog } from "../../parts/dialog";
-import { Action } from "../../parts/layout";
+import { Action, Warning } from "../../parts/layout";
 
 const SETTING = "dlog.key.index";
 /** A search that takes this long is slow. */
@@ -35,6 +35,18 @@ function IndexDialog({ topic, onClose }: { topic: string; onClose: () => void })
     >
       <p>Each replica indexes the records of {topic} in the background. The index takes about 8 bytes per record.</p>
     </ChangeDialog>
+  );
+}
+
+/** Says what a search with the index may have missed, and repeats it as a scan. */
+export function EncodedKeys(): JSX.Element {
+  return (
+    <Warning>
+      The key index compares bytes, so records whose key was encoded with a schema are left out.{" "}
+      <button type="button" class="link" onClick={() => setQuery({ scan: true })}>
+        Search without the index
+      </button>
+    </Warning>
   );
 }
 

@@ -13,9 +13,12 @@ export type Params = Record<string, string>;
 
 /**
  * The filter of a parameter such as `key`, `key.hex`, `value.has`, `value.like`, `value.null`, `header.trace-id` or `json.customer.id`.
- * A comparison is all in the name, as in `json:total>5`, so that a field can have several. Throws an error for a wrong one.
+ * A condition can be all in the name, as in `json:total>5` or `value.has:paid`, so that a field can have several. Throws an error
+ * for a wrong one.
  */
 export function filterOf(name: string, text: string): Filter | undefined {
+  const [, kind, contained] = /^(key\.has|value\.has|value\.like):(.*)$/s.exec(name) ?? [];
+  if (kind) return filterOf(kind, text ? `${contained}=${text}` : (contained ?? ""));
   if (name === "key.hex") return { field: "key", test: "is", text, is_hex: true };
   if (name === "value.like") return { field: "value", test: "has", text, ignores_case: true };
   const [, field, test = "is"] = /^(key|value)(?:\.(has|null))?$/.exec(name) ?? [];
@@ -40,10 +43,11 @@ export function recordQuery(params: Params, nowMs: number): RecordQuery {
     order,
     partitions: params.partitions ? parsePartitions(params.partitions, MAX_PARTITIONS) : undefined,
     any_partition: Boolean(params.any),
+    ignores_key_index: params.scan ? true : undefined,
     committed_only: Boolean(params.committed),
     from_offset: offset(params.offset),
     from_ms: time(params.from),
-    until_ms: order === "live" ? undefined : time(params.until),
+    until_ms: time(params.until),
     filters: Object.entries(params).flatMap(([name, text]) => filterOf(name, text) ?? []),
   };
 }
@@ -52,7 +56,8 @@ export function recordQuery(params: Params, nowMs: number): RecordQuery {
 export function recordCommand(topic: string, query: RecordQuery, shown: ShownRecord[] = []): string | undefined {
   const { filters = [], from_ms, from_offset, until_ms, order } = query;
   const key = filters.find((filter) => filter.field === "key" && filter.test === "is" && !filter.is_hex);
-  if (filters.length > Number(Boolean(key)) || (from_ms && from_offset)) return curl(topicPath(topic, "/records/query"), query);
+  const lacksFlags = filters.length > Number(Boolean(key)) || (from_ms && from_offset) || (until_ms && order === "live");
+  if (lacksFlags) return curl(topicPath(topic, "/records/query"), query);
   const time = (ms?: string | null): string | undefined => (ms ? new Date(Number(ms)).toISOString() : undefined);
   const start = { live: "end", oldest: "beginning", newest: key || until_ms ? "beginning" : "-100" }[order ?? "newest"];
   return dlog("consume", [topic], {

@@ -21,6 +21,10 @@ export interface Results {
   /** The number of all delivered records, also of those that the page has dropped. */
   count: number;
   gaps: Gap[];
+  /** Whether there were more gaps than the page keeps. */
+  hasMoreGaps?: boolean;
+  /** Whether the key index has searched some offsets in which keys may have a schema. */
+  maySkipEncodedKeys?: boolean;
   /** The last answer. */
   answer?: RecordAnswer;
   failure?: Failure;
@@ -38,6 +42,22 @@ export interface Reader extends Results {
 }
 
 export const NOTHING: Results = { records: [], count: 0, gaps: [] };
+
+/** Whether the offsets that a query has read may contain matches that it has not delivered, or it leaves out partitions. */
+export function hasOmissions({ gaps, maySkipEncodedKeys, answer }: Results, query: RecordQuery): boolean {
+  return gaps.length > 0 || Boolean(maySkipEncodedKeys) || (!query.partitions && Boolean(answer?.other_partitions));
+}
+
+/** Whether a query has delivered all matches of its topic. */
+export function isComplete(results: Results, query: RecordQuery): boolean {
+  return results.answer?.cursor === null && !hasOmissions(results, query);
+}
+
+/** Sorts each partition by offset, and merges the partitions by time. */
+export function oldestFirst(records: ShownRecord[]): ShownRecord[] {
+  const byOffset = records.toSorted((one, other) => Number(BigInt(one.offset) - BigInt(other.offset)));
+  return byTime(byOffset, 1);
+}
 
 /** Sorts by time, in the direction of `sign`. The records of one partition keep their order, whatever their timestamps are. */
 function byTime(records: ShownRecord[], sign: number): ShownRecord[] {
@@ -59,11 +79,18 @@ function withAnswer(last: Results, answer: RecordAnswer, order: RecordQuery["ord
   const added = answer.gaps.filter((gap) => !isLive || gap.reason !== "open_transaction");
   const gaps = [...added, ...last.gaps.filter((gap) => gap.reason !== "unavailable")];
   const distinct = new Map(gaps.map((gap) => [`${gap.partition} ${gap.reason} ${gap.from}`, gap]));
-  const lasting = [...distinct.values()].filter((gap) => gap.reason !== "unavailable").slice(0, MAX_GAPS);
+  const lasting = [...distinct.values()].filter((gap) => gap.reason !== "unavailable");
   const unavailable = answer.gaps.filter((gap) => gap.reason === "unavailable");
   // The likely partitions of a key come before the others.
   const merged = answer.key_partition == null ? records : byTime(records, order === "oldest" ? 1 : -1);
-  return { records: merged, count: last.count + answer.records.length, gaps: [...unavailable, ...lasting], answer };
+  return {
+    records: merged,
+    count: last.count + answer.records.length,
+    gaps: [...unavailable, ...lasting.slice(0, MAX_GAPS)],
+    hasMoreGaps: last.hasMoreGaps || lasting.length > MAX_GAPS,
+    maySkipEncodedKeys: last.maySkipEncodedKeys || answer.key_index?.may_skip_encoded_keys,
+    answer,
+  };
 }
 
 function pauseAfter(answer: RecordAnswer, isLive: boolean): number {

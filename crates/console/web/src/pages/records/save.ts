@@ -1,13 +1,9 @@
 // Saves records as the JSON lines that `dlog consume --json --decode` writes and `dlog produce --input json` reads.
 
-import { Failure, read, readFile, topicPath } from "../../api/client";
+import { read, readFile, topicPath } from "../../api/client";
 import type { Preview, RecordAnswer, ShownRecord } from "../../api/types";
-import { CONTROLS, hexOf, sizeText } from "../../lib/format";
-import { saveFile } from "../../parts/layout";
+import { CONTROLS, hexOf } from "../../lib/format";
 import { type PartName, pastedSchemas } from "./schemas";
-
-/** The size limit of the keys and values in a file, which the browser holds in memory. */
-const MAX_BYTES = 256 << 20;
 
 export function recordPath(topic: string, record: ShownRecord): string {
   return topicPath(topic, `/records/${record.partition}/${record.offset}`);
@@ -86,18 +82,9 @@ function line(topic: string, record: ShownRecord): string {
   return `{"offset":${record.offset},"timestamp_ms":${record.timestamp_ms},${rest.slice(1, -1)}${decoded}}\n`;
 }
 
-/** Records whose preview is cut are read again. The file is complete, or there is none. */
-export async function saveRecords(topic: string, records: ShownRecord[]): Promise<void> {
-  const parts = records.flatMap(({ key, value }) => [key, value, key?.decoded, value?.decoded]);
-  const bytes = parts.reduce((sum, part) => sum + (part?.bytes ?? 0), 0);
-  if (bytes > MAX_BYTES) {
-    const message = `the records total ${sizeText(bytes)}, and the limit is ${sizeText(MAX_BYTES)}`;
-    throw new Failure({ error: "invalid", message, help: "Use the command at the bottom of the page." });
-  }
-  const lines: BlobPart[] = [];
-  for (const record of records) {
-    const isCut = !isWhole(record) || record.key?.decoded?.is_cut || record.value?.decoded?.is_cut;
-    lines.push(isCut ? await readDecoded(topic, record, "record") : line(topic, record));
-  }
-  saveFile(`${topic}.jsonl`, lines);
+/** The line of a record in a file. A record whose preview is cut is read again, unless `stop` is aborted. */
+export async function lineOf(topic: string, record: ShownRecord, stop: AbortSignal): Promise<string | undefined> {
+  const isCut = !isWhole(record) || record.key?.decoded?.is_cut || record.value?.decoded?.is_cut;
+  if (!isCut) return line(topic, record);
+  return stop.aborted ? undefined : readDecoded(topic, record, "record");
 }

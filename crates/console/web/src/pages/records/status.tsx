@@ -2,13 +2,14 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { now } from "../../api/client";
-import type { Gap, Order, RecordAnswer } from "../../api/types";
+import type { Order, RecordAnswer, RecordQuery } from "../../api/types";
 import { setQuery, zone } from "../../frame/state";
 import { counted, sentence, whole } from "../../lib/format";
 import { secondsText } from "../../lib/time";
 import { Failed, Warning } from "../../parts/layout";
+import { EncodedKeys } from "./key-index";
 import { MAX_PARTITIONS, type Params } from "./query";
-import { MAX_ROWS, type Reader } from "./reader";
+import { MAX_ROWS, type Reader, type Results } from "./reader";
 
 /** A live tail that is further behind offers to jump to the end. */
 const FAR_BEHIND = 2000;
@@ -37,12 +38,16 @@ function progressText(answer: RecordAnswer, order: Order): string {
   return `${whole(done)} of ${counted(answer.total, "offset")} are read${time ?? ""}.`;
 }
 
-function LeftOut({ answer, params }: { answer: RecordAnswer; params: Params }): JSX.Element | null {
-  if (answer.other_partitions === 0 || params.partitions) return null;
-  return <> Only {whole(MAX_PARTITIONS)} partitions are read; the filter “Partitions” chooses others.</>;
+/** Explains the effect of the filter *Until time* while a query runs. */
+function untilText({ order, until_ms }: RecordQuery, answer: RecordAnswer): string | undefined {
+  if (!until_ms || answer.cursor === null) return undefined;
+  if (order !== "live") return " Later offsets are read too, because timestamps can be out of order.";
+  return Number(until_ms) <= now() ? " “Until time” has passed, so only records with an earlier timestamp appear." : undefined;
 }
 
-export function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {
+/** Everything that a query has left out, apart from the offsets that it has yet to read. */
+export function Omissions({ results, query }: { results: Results; query: RecordQuery }): JSX.Element {
+  const { gaps, answer } = results;
   const unavailable = gaps.filter((gap) => gap.reason === "unavailable");
   const [first] = unavailable;
   const others = unavailable.length > 1 ? ` and ${counted(unavailable.length - 1, "other")}` : "";
@@ -62,20 +67,26 @@ export function Gaps({ gaps }: { gaps: Gap[] }): JSX.Element {
             </Warning>
           ),
       )}
+      {results.hasMoreGaps && <Warning>The search has further gaps, which are not listed.</Warning>}
+      {!query.partitions && Boolean(answer?.other_partitions) && (
+        <Warning>Only {whole(MAX_PARTITIONS)} partitions are read; the filter “Partitions” chooses others.</Warning>
+      )}
+      {results.maySkipEncodedKeys && <EncodedKeys />}
     </>
   );
 }
 
 interface Props {
   reader: Reader;
-  order: Order;
+  query: RecordQuery;
   params: Params;
   /** The progress of a search. */
   children: ComponentChildren;
 }
 
-export function Status({ reader, order, params, children }: Props): JSX.Element {
+export function Status({ reader, query, params, children }: Props): JSX.Element {
   const { answer, count, isReading } = reader;
+  const { order = "newest" } = query;
   const isLive = order === "live";
   return (
     <>
@@ -84,7 +95,7 @@ export function Status({ reader, order, params, children }: Props): JSX.Element 
           <b>{answer ? `${counted(count, "record")}${isLive ? " received" : ""}.` : isReading && "Reading…"}</b>{" "}
           {answer && progressText(answer, order)}
           {count > MAX_ROWS && ` The console keeps the last ${whole(MAX_ROWS)}.`}
-          {answer && <LeftOut answer={answer} params={params} />}
+          {answer && untilText(query, answer)}
         </p>
         {isLive && Number(answer?.remaining) > FAR_BEHIND && (
           <button
@@ -102,7 +113,7 @@ export function Status({ reader, order, params, children }: Props): JSX.Element 
       </div>
       {!isLive && children}
       <Failed action="Cannot read the records" failure={reader.failure} />
-      <Gaps gaps={reader.gaps} />
+      <Omissions results={reader} query={query} />
     </>
   );
 }

@@ -15,8 +15,8 @@ import { Histogram } from "./histogram";
 import { KeyIndexNote } from "./key-index";
 import { ProduceDialog, written } from "./produce";
 import { orderOf, type Params, recordCommand, recordQuery } from "./query";
-import { MAX_ROWS, type Reader, useReader } from "./reader";
-import { saveRecords } from "./save";
+import { hasOmissions, MAX_ROWS, type Reader, useReader } from "./reader";
+import { SaveDialog } from "./save-dialog";
 import { SchemaButton } from "./schema-dialog";
 import { pastedSchemas, schemaChanges } from "./schemas";
 import { SendDialog } from "./send";
@@ -64,12 +64,14 @@ function produceExample({ name, summary, missing_rights }: TopicDetails, config?
   return `echo hello | ${dlog("produce", [name])}`;
 }
 
-function emptyText({ answer }: Reader, query: RecordQuery, example?: string): JSX.Element | string {
+function emptyText(reader: Reader, query: RecordQuery, example?: string): JSX.Element | string {
+  const { answer } = reader;
   if (query.order === "live") return "Waiting for new records.";
   if (answer?.cursor !== null) return answer ? "No match so far." : " ";
+  if (hasOmissions(reader, query)) return "No match in the records that were searched.";
   if (query.filters?.some((it) => it.field === "value" && validFilter(`json:${it.text}`, "")))
     return "No record contains this text. To compare a field, choose the filter “JSON field”.";
-  if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions)
+  if (query.filters?.length || query.from_ms || query.until_ms || query.from_offset || query.partitions || query.committed_only)
     return "No record matches.";
   if (!example) return "The topic has no records.";
   return (
@@ -131,17 +133,11 @@ function Records({
   const [producing, setProducing] = useState<ShownRecord>();
   const [sending, setSending] = useState<ShownRecord[]>();
   const selection = useSelection(reader);
-  const [saving, setSaving] = useState<Failure | "busy">();
+  // Another search closes the dialog.
+  const [savedSource, setSavedSource] = useState<string>();
   const [order, blocked] = [orderOf(params), lacks(missing_rights, "WRITE", "topic")];
   // Records that are on the screen go with the right to read them.
   const unreadable = lacks(missing_rights, "READ", "topic");
-  const save = (): void => {
-    setSaving("busy");
-    saveRecords(name, order === "oldest" ? reader.records : reader.records.toReversed()).then(
-      () => setSaving(undefined),
-      (error) => setSaving(Failure.of(error)),
-    );
-  };
   return (
     <>
       <div class="row tools">
@@ -161,7 +157,11 @@ function Records({
           <button type="button" onClick={reader.restart}>
             Reload
           </button>
-          <button type="button" disabled={reader.count === 0 || saving === "busy" || Boolean(unreadable)} onClick={save}>
+          <button
+            type="button"
+            disabled={reader.count === 0 || Boolean(unreadable)}
+            onClick={() => setSavedSource(reader.source)}
+          >
             Save results
           </button>
         </span>
@@ -169,11 +169,10 @@ function Records({
       {selection.records.size >= MAX_ROWS && (reader.answer?.cursor || reader.count > MAX_ROWS) && (
         <Warning>The console keeps {whole(MAX_ROWS)} records, and the search may have more. Narrow it by time or offset.</Warning>
       )}
-      {saving !== "busy" && <Failed action="The results are not saved" failure={saving} />}
       {unreadable ? (
         <Warning>The records are not shown. {unreadable}.</Warning>
       ) : (
-        <Status reader={reader} order={order} params={params}>
+        <Status reader={reader} query={query} params={params}>
           <Histogram key={reader.source} topic={name} query={query} reader={reader} />
           <KeyIndexNote
             key={`index ${reader.source}`}
@@ -209,6 +208,9 @@ function Records({
             />
           )}
         </>
+      )}
+      {savedSource === reader.source && (
+        <SaveDialog topic={name} query={query} loaded={reader} onClose={() => setSavedSource(undefined)} />
       )}
       {producing && <ProduceDialog topic={name} like={producing} onClose={() => setProducing(undefined)} />}
       {sending && (

@@ -15,14 +15,15 @@ const NAMED_TOPICS = 5;
 interface Props {
   subject: string;
   versions: number[];
-  uses: TopicUse[];
+  /** Missing while they are not known. */
+  uses?: TopicUse[];
   onClose: () => void;
 }
 
 export function DeleteDialog({ subject, versions, uses, onClose }: Props): JSX.Element {
   // Empty for the whole subject.
   const [version, setVersion] = useState("");
-  const topics = [...new Set(uses.map((use) => use.topic))];
+  const topics = [...new Set(uses?.map((use) => use.topic))];
   const prepare = (): Change => ({
     send: () => change("DELETE", version ? versionPath(subject, version) : subjectPath("subjects", subject)),
     isMade: async () => !(await readIfExists(versionPath(subject, version || "latest"))),
@@ -50,6 +51,7 @@ export function DeleteDialog({ subject, versions, uses, onClose }: Props): JSX.E
           ))}
         </select>
       </Field>
+      {!uses && <Warning>The topics that use this subject are not known yet.</Warning>}
       {topics.length > 0 && (
         <Warning>
           The subject is used by {listed(topics.slice(0, NAMED_TOPICS), topics.length)}. Producers that look up a deleted version

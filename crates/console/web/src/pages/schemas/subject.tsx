@@ -140,7 +140,7 @@ export function SubjectPage({ name }: { name: string }): JSX.Element {
         </div>
       )}
       {dialog === "register" && (shown || unread) && <RegisterDialog subject={name} like={shown} onClose={close} />}
-      {dialog === "delete" && <DeleteDialog subject={name} versions={versions ?? []} uses={uses ?? []} onClose={close} />}
+      {dialog === "delete" && <DeleteDialog subject={name} versions={versions ?? []} uses={uses} onClose={close} />}
     </>
   );
 }
