@@ -152,6 +152,17 @@ fn several_topics_are_read_by_name_pattern_key_and_time() {
 }
 
 #[test]
+fn a_time_range_includes_the_records_that_follow_a_later_timestamp() {
+    let (_folder, _server, cli) = started();
+    for time in ["-2h", "-1m", "-3h", "-9h"] {
+        let produce = ["produce", "t", "--timestamp", time];
+        cli.run_with(&produce, time.as_bytes()).unwrap();
+    }
+    let range = ["consume", "t", "--from", "-4h", "--until", "-1h"];
+    assert_eq!(cli.run(&range).unwrap(), "-2h\n-3h\n");
+}
+
+#[test]
 fn a_member_of_a_group_goes_on_where_the_group_is() {
     let (_folder, _server, cli) = started();
     cli.run_with(&["produce", "t"], b"1\n2\n3\n").unwrap();
