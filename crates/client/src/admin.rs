@@ -41,6 +41,9 @@ const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
+/// Brokers reject a deletion before this offset as out of range, after all their other checks. Only -1 stands for the end.
+const INVALID_OFFSET: i64 = -2;
+
 /// Kafka's number for the source of a value that was set for a group.
 const GROUP_SOURCE: i8 = 8;
 
@@ -308,6 +311,27 @@ impl Client {
         topic: &str,
         before: &BTreeMap<i32, i64>,
     ) -> Result<BTreeMap<i32, i64>> {
+        self.send_delete_records(topic, before, None).await
+    }
+
+    /// Fails where [`Client::delete_records`] would, but deletes nothing.
+    ///
+    /// # Errors
+    /// As [`Client::delete_records`].
+    pub async fn check_delete_records(&self, topic: &str, partitions: &[i32]) -> Result<()> {
+        let before = partitions.iter().map(|it| (*it, INVALID_OFFSET)).collect();
+        let expected = Some(ResponseError::OffsetOutOfRange);
+        self.send_delete_records(topic, &before, expected).await?;
+        Ok(())
+    }
+
+    /// The error `expected` does not count as a failure.
+    async fn send_delete_records(
+        &self,
+        topic: &str,
+        before: &BTreeMap<i32, i64>,
+        expected: Option<ResponseError>,
+    ) -> Result<BTreeMap<i32, i64>> {
         let mut by_leader: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (&partition, &offset) in before {
             let asked = DeleteRecordsPartition::default()
@@ -326,12 +350,21 @@ impl Client {
             let request = DeleteRecordsRequest::default()
                 .with_topics(vec![asked])
                 .with_timeout_ms(self.admin_timeout_ms());
-            let answer = self.open(&leader).await?.call(&request, 2).await?;
+            let leader = self.open(&leader).await?;
+            let answer = leader.call(&request, 2).await?;
             for slot in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+                let cause = match ResponseError::try_from_code(slot.error_code) {
+                    Some(error) if Some(error) == expected => continue,
+                    Some(ResponseError::PolicyViolation) => {
+                        Some(why_records_are_kept(&leader, topic).await)
+                    }
+                    Some(ResponseError::InvalidTopicException) => {
+                        Some("the topic is internal".to_owned())
+                    }
+                    _ => None,
+                };
                 let what = || format!("delete records of {topic}-{}", slot.partition_index);
-                let is_kept = slot.error_code == ResponseError::PolicyViolation.code();
-                let hint = "the topic has dlog.deletion.protection, its cleanup.policy is compact without delete, or the topic belongs to a mirror";
-                ClientError::check(slot.error_code, what, is_kept.then_some(hint))?;
+                ClientError::check(slot.error_code, what, cause.as_deref())?;
                 first.insert(slot.partition_index, slot.low_watermark);
             }
         }
@@ -531,6 +564,29 @@ impl Client {
             Ok(sizes)
         };
         Ok(self.each_broker(ask).await?.concat())
+    }
+}
+
+/// The cause of a `POLICY_VIOLATION` from DeleteRecords, whose response has no message. The settings come from the leader that
+/// sent it, because other brokers may have older ones.
+async fn why_records_are_kept(leader: &Connection, topic: &str) -> String {
+    let answer = leader.call(&describe_request(TOPIC, text(topic)), 4).await;
+    let settings = match answer.and_then(|it| read_settings(it, &topic, |_| false)) {
+        Ok(settings) => settings,
+        Err(error) => return format!("a policy forbids this, and the cause is unknown ({error})"),
+    };
+    let value = |name: &str| {
+        let setting = settings.iter().find(|it| it.name == name);
+        setting.and_then(|it| it.value.as_deref()).unwrap_or("")
+    };
+    if value("dlog.deletion.protection").eq_ignore_ascii_case("true") {
+        format!(
+            "the topic is protected from deletion. To remove the protection: dlog topic alter {topic} --reset dlog.deletion.protection"
+        )
+    } else if value("cleanup.policy").contains("delete") {
+        "the topic belongs to a mirror: delete the records at its source".to_owned()
+    } else {
+        "the cleanup.policy of the topic does not include delete, so records can be deleted only by key".to_owned()
     }
 }
 

@@ -35,10 +35,10 @@ fn records_settings_and_offsets_move_and_late_records_are_reported() {
     assert!(format!("{error:#}").contains("mirror old"), "{error:#}");
     target.refused("topic alter orders --partitions 3", "mirror old");
     target.refused("topic alter orders --config retention.ms=1", "mirror old");
-    target.refused(
-        "topic delete-records orders --before end --execute",
-        "olicy",
-    );
+    for mode in ["", " --execute"] {
+        let delete = format!("topic delete-records orders --before end{mode}");
+        target.refused(&delete, "-0: the topic belongs to a mirror");
+    }
     target.refused("mirror delete old", "still copies");
 
     // The mirror changes no offset that was committed here.
