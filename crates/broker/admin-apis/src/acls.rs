@@ -43,7 +43,7 @@ fn describe_all(
 ) -> Result<Vec<DescribeAclsResource>, TopicError> {
     ctx.rights().check(Operation::Describe, Resource::CLUSTER)?;
     let image = ctx.state.image();
-    check_mode(&image)?;
+    check_mode(ctx, &image)?;
     let filter = AclFilter::from_fields(&AclFields {
         resource_type: request.resource_type_filter,
         pattern_type: request.pattern_type_filter,
@@ -157,16 +157,23 @@ fn deleted(acl: &Acl) -> DeleteAclsMatchingAcl {
 /// Begins a change of ACLs.
 async fn begin(ctx: &Context) -> Result<Arc<MetadataImage>, TopicError> {
     let image = ctx.begin_change().await?;
-    check_mode(&image)?;
+    check_mode(ctx, &image)?;
     Ok(image)
 }
 
-fn check_mode(image: &MetadataImage) -> Result<(), TopicError> {
+/// Fails while ACLs are off. The message suggests the command that turns them on only if that would succeed for this caller.
+fn check_mode(ctx: &Context, image: &MetadataImage) -> Result<(), TopicError> {
     if image.security().mode != AccessMode::Off {
         return Ok(());
     }
-    let message =
-        "the access mode is off; `dlog acl mode watch` turns ACLs on without denying anything yet";
+    let change = SecurityChange::SetMode(AccessMode::Watch);
+    let allowed = crate::operator::check_may_set_mode(ctx)
+        .and_then(|()| change.check(&ctx.state.cluster.planner(image)));
+    let advice = match allowed {
+        Ok(()) => "`dlog acl mode watch` turns ACLs on without denying anything yet".to_owned(),
+        Err(obstacle) => obstacle.message,
+    };
+    let message = format!("the access mode is off; {advice}");
     Err(TopicError::new(ResponseError::SecurityDisabled, message))
 }
 

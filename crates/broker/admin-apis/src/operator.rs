@@ -19,7 +19,8 @@ use dlog_security::acl::{Operation, Resource};
 use dlog_view::acl_warnings::acl_warnings;
 use kafka_protocol::ResponseError;
 
-use self::acls::{access_mode, check_acls, check_may_set_mode, decision};
+pub(crate) use self::acls::check_may_set_mode;
+use self::acls::{access_mode, check_acls, decision};
 
 /// Time limit of other nodes for their clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use dlog_security::{Caller, GroupName, Principal, Profile};
 use kafka_protocol::ResponseError;
 
 /// Checks that the caller may change the access mode. *The right is needed in each mode, also in `off`.*
-pub(super) fn check_may_set_mode(ctx: &Context) -> Result<(), TopicError> {
+pub(crate) fn check_may_set_mode(ctx: &Context) -> Result<(), TopicError> {
     if ctx.rights().is_granted(Operation::Alter, Resource::CLUSTER) {
         return Ok(());
     }

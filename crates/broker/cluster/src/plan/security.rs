@@ -179,7 +179,10 @@ impl SecurityChange {
 
     /// Checks that the change may be made now. The asked node and the controller both check it, because a controller of an older
     /// release does not know the command.
-    pub(crate) fn check(&self, planner: &Planner<'_>) -> Result<(), TopicError> {
+    ///
+    /// # Errors
+    /// The reason why the change is rejected.
+    pub fn check(&self, planner: &Planner<'_>) -> Result<(), TopicError> {
         let broker = planner.image.broker(planner.node_id);
         let peer = broker.and_then(|broker| broker.endpoint(PEER_LISTENER));
         // A port that is advertised on loopback may be bound to all addresses.
