@@ -155,6 +155,9 @@ impl Registry {
         if let Some(body) = self.known_id(&request, &read) {
             return Ok(body);
         }
+        if read == Read::Adoption {
+            self.adoptable_topic(&request.caller).await?;
+        }
         let view = self.current_view(&request.caller).await?;
         let owner = match view.end {
             0 => Owner::None,
@@ -350,16 +353,20 @@ impl Registry {
         appended
     }
 
-    /// Takes the topic from another registry. Its writes are refused when this returns.
-    async fn adopt(&self, writer: &mut Writer, caller: &Caller) -> Result<()> {
+    /// Returns the id of the topic, if the caller may adopt it now.
+    async fn adoptable_topic(&self, caller: &Caller) -> Result<uuid::Uuid> {
         rights::require(caller, Operation::Alter, Resource::CLUSTER)?;
         check_may_change(caller)?;
         self.check_not_mirrored()?;
-        let Some(topic) = self.reader.catch_up().await?.topic else {
-            return Err(
-                Code::NotPermitted.error(format!("There is no topic {SCHEMAS_TOPIC} to adopt."))
-            );
-        };
+        let topic = self.reader.catch_up().await?.topic;
+        topic.ok_or_else(|| {
+            Code::NotPermitted.error(format!("There is no topic {SCHEMAS_TOPIC} to adopt."))
+        })
+    }
+
+    /// Takes the topic from another registry. Its writes are refused when this returns.
+    async fn adopt(&self, writer: &mut Writer, caller: &Caller) -> Result<()> {
+        let topic = self.adoptable_topic(caller).await?;
         writer.own_topic(Some(topic)).await?;
         audit(
             caller,
