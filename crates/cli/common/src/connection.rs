@@ -172,6 +172,11 @@ pub fn confirm(question: &str, yes: bool) -> Result<()> {
     }
 }
 
+/// Whether a person can see a question and answer it. Commands that scripts run without `--yes` ask only then.
+pub fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Calls `act` for each of these topics or groups, and `report` with each result. A failure does not stop the others.
 ///
 /// # Errors
@@ -304,8 +309,8 @@ pub async fn resolve(client: &Client, topics: &[(String, Vec<i32>)]) -> Result<P
     Ok(resolved)
 }
 
-/// A time in 1973 in Unix ms. A number from here on is more likely a time than an offset.
-const MIN_LIKELY_TIME_MS: i64 = 100_000_000_000;
+/// Unix seconds of the year 2020. An offset from here on that no partition has reached is more likely a time.
+const MIN_LIKELY_TIME: i64 = 1_600_000_000;
 
 /// Fails when `place` is an offset that no partition has reached: most likely it was meant as a time. Without `are_all`, `ends`
 /// may be lower than the ends of the partitions.
@@ -315,10 +320,11 @@ pub fn check_position(
     are_all: bool,
 ) -> Result<()> {
     if let Position::Offset(offset) = place
-        && (are_all || offset >= MIN_LIKELY_TIME_MS)
+        && (are_all || offset >= MIN_LIKELY_TIME)
         && ends.max().is_some_and(|end| end < offset)
     {
-        bail!("no partition has reached offset {offset}; a time in Unix ms is written @{offset}");
+        let ms = times::in_other_unit(offset).map_or(offset, |(_, ms)| ms);
+        bail!("no partition has reached offset {offset}; a time in Unix ms is written @{ms}");
     }
     Ok(())
 }

@@ -2,8 +2,11 @@
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
+use dlog_broker_context::compat::FurtherQuestion;
 use dlog_broker_context::operator_messages::{KEY, Reply};
 use dlog_client::Client;
+use dlog_security::AccessMode;
+use dlog_security::acl::{Operation, Resource};
 use kafka_protocol::ResponseError;
 
 use crate::connection::{self, NotFound};
@@ -44,6 +47,28 @@ pub fn reply_in(answer: &[u8]) -> Result<Reply> {
         }
         Reply::Refused { message, .. } => bail!("{message}"),
         reply => Ok(reply),
+    }
+}
+
+/// Fails if the ACLs deny an operation to this client. A dry run uses it in place of the request that it does not send. Brokers
+/// that cannot report the decision, such as Kafka's, pass.
+pub async fn check_permission(
+    client: &Client,
+    operation: Operation,
+    on: Resource<'_>,
+) -> Result<()> {
+    let request = FurtherQuestion::OwnCheck {
+        operation,
+        resource_type: on.resource_type,
+        resource: on.name.to_owned(),
+    };
+    match ask(client, &request).await {
+        Ok(Reply::Decision {
+            is_allowed: false,
+            rule,
+            mode: AccessMode::On,
+        }) => Err(Denied(rule).into()),
+        _ => Ok(()),
     }
 }
 

@@ -52,11 +52,17 @@ pub fn whole_seconds(text: &str) -> Result<u64, String> {
 }
 
 /// A moment in Unix ms: `2026-12-17T06:00:00Z`, `2026-12-17` (UTC unless it says another offset), `-1h` for so long
-/// ago, `now`, or a number of ms, also behind an `@`.
+/// ago, `now`, or a number of ms, also behind an `@`. A Unix time in another unit is an error.
 pub fn time_ms(text: &str) -> Result<i64, String> {
     let text = text.strip_prefix('@').unwrap_or(text);
     if let Ok(ms @ 0..) = text.parse::<i64>() {
-        return Ok(ms);
+        return match in_other_unit(ms) {
+            Some((unit, meant)) => Err(format!(
+                "{text} looks like Unix {unit}, but a time is in milliseconds: use @{meant} or {}",
+                shown(meant)
+            )),
+            None => Ok(ms),
+        };
     }
     if text == "now" {
         return Ok(now_ms());
@@ -79,6 +85,19 @@ pub fn time_ms(text: &str) -> Result<i64, String> {
             "{text:?} is not a time such as 2026-12-17T06:00:00Z, -1h for an hour ago, or Unix ms"
         )
     })
+}
+
+/// The unit and the Unix ms of a number that is a plausible time only in another unit. As ms, it would be before 1974 or after
+/// the year 30000.
+pub fn in_other_unit(number: i64) -> Option<(&'static str, i64)> {
+    match number {
+        100_000_000..100_000_000_000 => Some(("seconds", number * 1000)),
+        1_000_000_000_000_000..5_000_000_000_000_000 => Some(("microseconds", number / 1000)),
+        1_000_000_000_000_000_000..5_000_000_000_000_000_000 => {
+            Some(("nanoseconds", number / 1_000_000))
+        }
+        _ => None,
+    }
 }
 
 /// A time in Unix ms as `2026-11-24T15:30:00.123Z`; `-` for none.
