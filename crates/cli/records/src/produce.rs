@@ -9,11 +9,15 @@ mod conditional;
 mod delivery_timeout;
 pub(crate) mod encoding;
 pub(crate) mod input;
+mod kcat;
+mod saved_partitions;
 mod source;
 mod splitter;
 mod tombstones;
 
+use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
@@ -54,6 +58,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 const EXAMPLES: &str = "Examples:
   echo hello | dlog produce greetings
   dlog produce orders --key-separator : orders.txt
+  dlog produce invoices --input whole --key invoice-17 invoice.pdf
   dlog consume orders --from beginning --json | dlog produce copy --input json
   dlog produce users --key-separator : --null-marker NULL   # the line k:NULL deletes k
   dlog produce users --key-separator : --partitioner crc32  # places keys as librdkafka does
@@ -79,6 +84,14 @@ pub struct ProduceArgs {
     /// written.
     #[arg(long, value_name = "N", default_value_t = 0)]
     skip: u64,
+    /// Key of every record, with --input text or whole.
+    #[arg(
+        long,
+        value_name = "KEY",
+        allow_negative_numbers = true,
+        conflicts_with = "key_separator"
+    )]
+    key: Option<OsString>,
     /// Separator between key and value on a line, for example ":" or "\t" for a tab. Empty lines are skipped.
     #[arg(short, long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new().map(|text| unescape(&text)))]
     key_separator: Option<String>,
@@ -94,13 +107,16 @@ pub struct ProduceArgs {
     /// A JSON record may span several lines, and all its fields are optional:
     /// `{"key":"k1","value":"text","headers":{"source":"shop"},"timestamp":"2026-12-17T06:00:00Z","partition":0}`.
     /// Headers may also be a list of objects with a key and a value. Without --schema, the value must be a string. To
-    /// send each line of any other JSON file as a value, use the text format.
+    /// send each line of any other JSON file as a value, use the text format. The output of `kcat -J` is read too.
+    ///
+    /// A JSON record keeps its partition, unless --partition or --partitioner is given. If the topic lacks a partition
+    /// that a file contains, nothing is written. A pipe cannot be checked in advance, so it stops at that record.
     #[arg(long, value_enum, default_value_t = Input::Text)]
     input: Input,
-    /// Partition to write to. By default, the key determines the partition.
+    /// Partition of every record. By default, a JSON record keeps its partition, and the key determines that of others.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Hash function that maps keys to partitions. The default is murmur2.
+    /// Hash function that maps keys to partitions. The default is murmur2. If it is given, JSON records do not keep their partitions.
     ///
     /// Unless --partitioner or --partition is given, a tombstone for a compacted topic is written to every partition
     /// that contains its key. To find those partitions, the command reads the topic once. Without READ permission, it
@@ -222,21 +238,28 @@ impl ProduceArgs {
         );
         Ok(Parser {
             encoders: self.schemas.load(client, &self.topic).await?,
+            key: self.key.as_ref().map(|key| key.as_bytes().to_vec()),
             input: self.input,
             key_separator: self.key_separator.clone(),
             null_marker: self.null_marker.clone(),
         })
     }
 
-    /// A record of the input, with the options for what it lacks.
+    /// Whether records go to the partitions that the input contains.
+    fn keeps_partitions(&self) -> bool {
+        self.input == Input::Json && self.partition.is_none() && self.partitioner.is_none()
+    }
+
+    /// A record of the input. The options override its fields.
     fn outgoing<'a>(&self, parsed: &'a Parsed, headers: &'a [Header]) -> Outgoing<'a> {
-        let timestamp_ms = parsed.timestamp_ms.or(self.timestamp);
+        let timestamp_ms = self.timestamp.or(parsed.timestamp_ms);
+        let saved_partition = parsed.partition.filter(|_| self.keeps_partitions());
         Outgoing {
             key: parsed.key.as_deref(),
             value: parsed.value.as_deref(),
             headers,
             timestamp_ms: timestamp_ms.unwrap_or_else(now_ms),
-            partition: parsed.partition.or(self.partition),
+            partition: self.partition.or(saved_partition),
         }
     }
 
@@ -247,9 +270,12 @@ impl ProduceArgs {
     }
 }
 
-/// Parses a timestamp. Any number is valid, also a negative one.
+/// Parses a timestamp, which may also be a negative number.
 fn timestamp_ms(text: &str) -> Result<i64, String> {
-    text.parse().or_else(|_| times::time_ms(text))
+    match text.parse() {
+        Ok(ms @ ..0) => Ok(ms),
+        _ => times::time_ms(text),
+    }
 }
 
 /// Runs `dlog produce`.
@@ -424,6 +450,12 @@ struct Sending<'a> {
 
 impl Sending<'_> {
     async fn read_all(&mut self) -> Result<()> {
+        if self.arguments.keeps_partitions() {
+            let (files, skip) = (&self.arguments.files, self.arguments.skip);
+            let highest = saved_partitions::highest(files, self.parser, skip).await?;
+            self.check_partition(highest)
+                .context("nothing was written")?;
+        }
         for path in self.arguments.inputs() {
             let (input, name) = open(path).await?;
             self.read(input, &name).await?;
@@ -435,6 +467,10 @@ impl Sending<'_> {
             render::count(skipped, "record")
         );
         Ok(())
+    }
+
+    fn check_partition(&self, saved: Option<i32>) -> Result<()> {
+        saved_partitions::check(&self.arguments.topic, self.producer.partitions(), saved)
     }
 
     async fn read(&mut self, input: impl AsyncBufRead + Unpin + Send, name: &str) -> Result<()> {
@@ -488,6 +524,9 @@ impl Sending<'_> {
     async fn send(&mut self, parsed: &Parsed) -> Result<()> {
         if self.sent == 0 {
             self.explain_json(parsed);
+        }
+        if self.arguments.keeps_partitions() {
+            self.check_partition(parsed.partition)?;
         }
         if let Some(due) = self.pace.as_mut().map(Pace::next)
             && due > Instant::now()

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::encoding::{Encoder, Encoders};
+use super::kcat;
 
 /// Format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -21,7 +22,7 @@ pub(super) enum Input {
     Text,
     /// An object as `dlog consume --json` prints it: value or value_hex, and optionally key or key_hex, headers, timestamp_ms and
     /// partition. Its topic and offset are ignored. A list of objects is read too. With --schema, value or value_decoded is
-    /// the JSON itself.
+    /// the JSON itself. The output of `kcat -J` is read too.
     Json,
     /// Bytes as hexadecimal digits: the value, or key and value with a space between; - is null.
     Hex,
@@ -194,6 +195,8 @@ pub(super) struct Parsed {
 /// How lines are read.
 pub(super) struct Parser {
     pub input: Input,
+    /// The key of every record, before it is encoded.
+    pub key: Option<Vec<u8>>,
     pub key_separator: Option<String>,
     pub null_marker: Option<String>,
     pub encoders: Encoders,
@@ -217,11 +220,21 @@ impl Parser {
                 self.text(line)?.map(|it| self.encode(it)).transpose()
             }
             Input::Text => self.text(line)?.map(|it| self.encode(it)).transpose(),
-            Input::Json if has_schema => self.json_with_schemas(line).map(Some),
-            Input::Json => from_json(line).map(Some),
+            Input::Json => {
+                let own = if has_schema {
+                    self.json_with_schemas(line)
+                } else {
+                    from_json(line)
+                };
+                match own {
+                    Err(_) if kcat::is_record(line) => self.encode(kcat::parse(line)?).map(Some),
+                    own => own.map(Some),
+                }
+            }
             Input::Hex => hex(line).map(Some),
             Input::Whole => self
                 .encode(Parsed {
+                    key: self.key.clone(),
                     value: Some(line.to_vec()),
                     ..Parsed::default()
                 })
@@ -290,6 +303,7 @@ impl Parser {
         let unless_null = |bytes: &[u8]| (Some(bytes) != marker).then(|| bytes.to_vec());
         let Some(separator) = &self.key_separator else {
             return Ok(Some(Parsed {
+                key: self.key.clone(),
                 value: unless_null(line),
                 ..Parsed::default()
             }));
@@ -454,6 +468,7 @@ mod tests {
         let parser = Parser {
             encoders: Encoders::default(),
             input,
+            key: None,
             key_separator: separator.map(str::to_owned),
             null_marker: Some("NULL".to_owned()),
         };
@@ -521,6 +536,17 @@ mod tests {
             (Input::Json, None, r#"{"value":"v","unknown":1}"#),
             (Input::Json, None, r#"{"value":"v","value_hex":"00"}"#),
             (Input::Json, None, r#"{"headers":[{"value":"v"}]}"#),
+            (
+                Input::Json,
+                None,
+                r#"{"offset":0,"payload":"v","headers":["h"]}"#,
+            ),
+            // kcat failed to decode this value, so the record is not a tombstone.
+            (
+                Input::Json,
+                None,
+                r#"{"offset":0,"payload":null,"payload_error":"e"}"#,
+            ),
         ] {
             parse(input, separator, line).expect_err(line);
         }

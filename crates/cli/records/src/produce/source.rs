@@ -366,6 +366,7 @@ mod tests {
         let parser = Parser {
             encoders: Encoders::default(),
             input,
+            key: None,
             key_separator: separator.map(str::to_owned),
             null_marker: None,
         };
@@ -544,6 +545,7 @@ mod tests {
             let parser = Parser {
                 encoders: Encoders::default(),
                 input: Input::Whole,
+                key: None,
                 key_separator: None,
                 null_marker: None,
             };
