@@ -12,6 +12,7 @@ mod job;
 mod member;
 pub mod print;
 mod reading;
+mod stdout;
 mod worker;
 pub(crate) mod writer;
 
@@ -28,6 +29,7 @@ use dlog_storage::record::Record;
 use regex::Regex;
 
 use decoding::Parts;
+use stdout::{SignalTime, Stdout};
 use writer::{FormatArgs, RecordWriter};
 
 /// Time between two attempts to reach a broker.
@@ -188,10 +190,13 @@ pub fn position(text: &str) -> Result<Position, String> {
             _ => number(text).map(Position::Offset),
         },
     };
-    let time = || times::time_ms(text.strip_prefix('@').unwrap_or(text));
+    let is_unix_time = text
+        .strip_prefix('@')
+        .is_some_and(|it| number(it).is_some());
     match found {
         Some(found) => Ok(found),
-        None => time().map(Position::Timestamp).map_err(|_| {
+        None if is_unix_time => times::time_ms(text).map(Position::Timestamp),
+        None => times::time_ms(text).map(Position::Timestamp).map_err(|_| {
             format!("{text:?} is not beginning, end, an offset, -N, a time, -1h for an hour ago, or @ with Unix ms")
         }),
     }
@@ -216,30 +221,31 @@ pub fn run(arguments: ConsumeArgs) -> Result<ExitCode> {
             exec::run(&arguments, group, command).await?;
             return Ok(ExitCode::SUCCESS);
         }
-        let mut output = Output::new(&arguments);
+        let mut output = Output::new(&arguments)?;
         let is_done = match (&arguments.group, &arguments.share_group) {
             // A member commits and leaves the group before it ends, so it handles signals itself.
-            (Some(group), _) => member::consume(&arguments, group, &mut output).await?,
-            (_, Some(group)) => worker::consume(&arguments, group, &mut output).await?,
+            (Some(group), _) => member::consume(&arguments, group, &mut output).await,
+            (_, Some(group)) => worker::consume(&arguments, group, &mut output).await,
             (None, None) => tokio::select! {
-                done = reading::consume(&arguments, &mut output) => done.map(|()| true)?,
-                () = connection::stop_signal() => false,
+                done = reading::consume(&arguments, &mut output) => done.map(|()| true),
+                () = connection::stop_signal() => Ok(false),
             },
         };
-        if is_done {
-            output.writer.finish()?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        connection::note(&format!(
-            "interrupted after {}",
-            render::count(output.printed, "record")
-        ));
-        // With --follow, a signal is the normal end.
-        Ok(if arguments.follows() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::from(INTERRUPTED)
-        })
+        let (note, code) = match is_done {
+            Ok(true) => return output.writer.finish().map(|()| ExitCode::SUCCESS),
+            Ok(false) => {
+                let printed = render::count(output.printed, "record");
+                // With --follow, a signal is the normal end.
+                let code = if arguments.follows() { 0 } else { INTERRUPTED };
+                (format!("interrupted after {printed}"), code)
+            }
+            Err(error) if stdout::is_abandoned(&error) => (error.to_string(), INTERRUPTED),
+            Err(error) => return Err(error),
+        };
+        // Standard error may be the same full pipe.
+        let noting = tokio::task::spawn_blocking(move || connection::note(&note));
+        let _ = tokio::time::timeout(stdout::GRACE_PERIOD, noting).await;
+        Ok(ExitCode::from(code))
     })
 }
 
@@ -254,20 +260,25 @@ struct Output<'a> {
     arguments: &'a ConsumeArgs,
     printed: u64,
     writer: RecordWriter<'a>,
+    signal: SignalTime,
 }
 
 impl<'a> Output<'a> {
-    fn new(arguments: &'a ConsumeArgs) -> Self {
-        Self {
+    fn new(arguments: &'a ConsumeArgs) -> Result<Self> {
+        let signal = SignalTime::default();
+        let stdout = Stdout::new(signal.clone())?;
+        Ok(Self {
             arguments,
             printed: 0,
-            writer: RecordWriter::new(&arguments.format, arguments.remote.json),
-        }
+            writer: RecordWriter::new(&arguments.format, arguments.remote.json, stdout),
+            signal,
+        })
     }
 
-    /// Lets `--decode` read its schemas through this client.
+    /// Lets `--decode` read its schemas through this client. From now on, a signal also ends a blocked write.
     fn connect(&mut self, client: &Client) {
         self.writer.connect(client);
+        self.signal.listen();
     }
 
     /// Whether --count records are printed.

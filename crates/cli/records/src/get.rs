@@ -69,13 +69,18 @@ pub struct GetArgs {
     #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1)]
     key_schema: Option<Option<String>>,
     /// The Protobuf message type of the key; by default the first one in the schema.
-    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "key_schema",
+        conflicts_with = "hex"
+    )]
     key_message: Option<String>,
     /// Print all records of the key, oldest first.
     #[arg(long)]
     history: bool,
     /// Ignore records with a later timestamp: 2026-12-17T06:00:00Z, -1h for an hour ago, or Unix ms.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time_ms)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
     at: Option<i64>,
     /// Stop after this many records.
     #[arg(short = 'n', long, value_name = "N", requires = "history", value_parser = clap::value_parser!(u64).range(1..))]
@@ -85,11 +90,6 @@ pub struct GetArgs {
     partitions: Vec<i32>,
     #[command(flatten)]
     format: FormatArgs,
-}
-
-/// Also accepts the `@` that `dlog consume --from` needs before Unix ms.
-fn time_ms(text: &str) -> Result<i64, String> {
-    times::time_ms(text.strip_prefix('@').unwrap_or(text))
 }
 
 impl GetArgs {
@@ -165,7 +165,7 @@ pub fn run(arguments: GetArgs) -> Result<ExitCode> {
             at_ms: arguments.at,
         };
         let mut lookup = KeyLookup::new(&topic, &arguments.partitions, query)?;
-        let mut writer = RecordWriter::new(&arguments.format, arguments.remote.json);
+        let mut writer = RecordWriter::new(&arguments.format, arguments.remote.json, io::stdout());
         writer.connect(&client);
         let last = print_records(&arguments, &client, &mut lookup, &mut writer).await?;
         if arguments.history || arguments.at.is_some() {

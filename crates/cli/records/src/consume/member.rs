@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use dlog_cli_common::connection;
 use dlog_client::{
-    Client, ClientError, ConsumerConfig, GroupConsumer, GroupConsumerConfig, GroupEvent,
+    Client, ClientError, ConsumerConfig, Fetched, GroupConsumer, GroupConsumerConfig, GroupEvent,
     Subscription, TopicPartition,
 };
 use kafka_protocol::ResponseError;
 
 use super::reading::{damaged_record, report_damage};
-use super::{ConsumeArgs, Output, RETRY_PAUSE};
+use super::{ConsumeArgs, Output, RETRY_PAUSE, stdout};
 
 /// Interval between commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,29 +36,19 @@ pub(super) async fn consume(
     let mut printed = Printed::default();
     let is_done = loop {
         if output.is_full() {
-            break true;
+            break Ok(true);
         }
         let event = tokio::select! {
             event = member.poll() => event,
-            () = &mut stop => break false,
+            () = &mut stop => break Ok(false),
         };
         match event {
             Ok(GroupEvent::Records(fetched)) => {
-                for (partition, fetched) in &fetched {
-                    let next = match output.print(partition, fetched, None).await {
-                        Ok(next) => next,
-                        Err(error) => {
-                            skip_damaged(&mut member, &damaged_record(error)?);
-                            continue;
-                        }
-                    };
-                    // An unchanged offset is not committed again: the topic may have been deleted, and another one created with
-                    // its name.
-                    if fetched.moved_by() > 0 {
-                        printed.offsets.insert(partition.clone(), next);
-                    }
+                match print(&fetched, &mut member, output).await {
+                    Ok(offsets) => printed.offsets.extend(offsets),
+                    Err(error) if stdout::is_abandoned(&error) => break Err(error),
+                    Err(error) => return Err(error),
                 }
-                output.flush()?;
                 if printed.is_due() {
                     printed.commit(&member).await?;
                 }
@@ -85,7 +75,26 @@ pub(super) async fn consume(
     };
     printed.commit(&member).await?;
     member.leave().await;
-    Ok(is_done)
+    is_done
+}
+
+/// Prints and flushes records. Returns the offsets that may then be committed.
+async fn print(
+    fetched: &[(TopicPartition, Fetched)],
+    member: &mut GroupConsumer,
+    output: &mut Output<'_>,
+) -> Result<Vec<(TopicPartition, i64)>> {
+    let mut offsets = Vec::new();
+    for (partition, fetched) in fetched {
+        match output.print(partition, fetched, None).await {
+            Ok(next) if fetched.moved_by() > 0 => offsets.push((partition.clone(), next)),
+            // An unchanged offset is not committed again: the topic may have been deleted, and another one created with its name.
+            Ok(_) => {}
+            Err(error) => skip_damaged(member, &damaged_record(error)?),
+        }
+    }
+    output.flush()?;
+    Ok(offsets)
 }
 
 /// Stops reading a partition that has damaged records. It stays assigned to this member, and no offset after the damage is

@@ -73,8 +73,8 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
         }
         _ => {
             let ends = reading.ends.iter().flat_map(BTreeMap::values).copied();
-            // With --until or an open transaction, these ends may lie before the last record.
-            let are_all = arguments.until.is_none() && !reading.has_open_transactions;
+            // With an open transaction, these ends may lie before the last record.
+            let are_all = !reading.has_open_transactions;
             connection::check_position(arguments.from(), ends, are_all)?;
         }
     }
@@ -100,9 +100,15 @@ pub(super) async fn consume(arguments: &ConsumeArgs, output: &mut Output<'_>) ->
     }
     reading.progress.finish_and_clear();
     if reading.has_open_transactions && !output.is_full() {
-        connection::note(
-            "stopped before an open transaction, so later records are missing; --follow waits for it, and --uncommitted prints them",
-        );
+        // --until conflicts with --follow.
+        let wait = if arguments.until.is_none() {
+            "--follow waits for it, and "
+        } else {
+            ""
+        };
+        connection::note(&format!(
+            "stopped before an open transaction, so later records are missing; {wait}--uncommitted prints them"
+        ));
     }
     ensure!(
         reading.damaged == 0,
@@ -309,8 +315,7 @@ impl Reading<'_> {
         let (starts, mut failed) = at(from).await;
         let mut ends = BTreeMap::new();
         if self.ends.is_some() {
-            let until = self.arguments.until;
-            let end = until.map_or(Position::End, Position::Timestamp);
+            let end = Position::End;
             // The uncommitted ends come first, so that new records do not look like an open transaction.
             let mut uncommitted_ends = BTreeMap::new();
             if committed {

@@ -1,6 +1,6 @@
 //! Writes records to standard output, as the format options of a command say.
 
-use std::io::{self, BufWriter, IsTerminal as _, Write as _};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
@@ -50,14 +50,18 @@ pub(crate) struct RecordWriter<'a> {
     options: &'a FormatArgs,
     pub(crate) format: Format,
     pub(crate) is_terminal: bool,
-    out: BufWriter<io::Stdout>,
+    out: BufWriter<Box<dyn Write + Send>>,
     /// Set with `--decode`.
     decoder: Option<Decoder>,
 }
 
 impl<'a> RecordWriter<'a> {
-    /// `is_json` is the option `--json`, which overrides the format.
-    pub(crate) fn new(options: &'a FormatArgs, is_json: bool) -> Self {
+    /// `is_json` is the option `--json`, which overrides the format. `stdout` writes to standard output.
+    pub(crate) fn new(
+        options: &'a FormatArgs,
+        is_json: bool,
+        stdout: impl Write + Send + 'static,
+    ) -> Self {
         Self {
             options,
             format: if is_json {
@@ -66,7 +70,7 @@ impl<'a> RecordWriter<'a> {
                 options.format
             },
             is_terminal: io::stdout().is_terminal(),
-            out: BufWriter::with_capacity(1 << 18, io::stdout()),
+            out: BufWriter::with_capacity(1 << 18, Box::new(stdout)),
             decoder: None,
         }
     }
