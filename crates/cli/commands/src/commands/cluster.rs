@@ -18,7 +18,7 @@ use dlog_broker_context::operator_messages::{Question, Reply};
 use dlog_cli_common::connection::{self, EXIT_CODES, RemoteArgs, topic_partitions};
 use dlog_cli_common::operator::{Denied, ask};
 use dlog_cli_common::text::write_line;
-use dlog_client::{Client, ClientError};
+use dlog_client::{Client, ClientError, Partitions};
 use dlog_metadata::BrokerLife;
 
 /// Time between two requests for the current state.
@@ -67,18 +67,21 @@ enum ClusterCommand {
         #[arg(long)]
         cancel: bool,
         /// Return at once instead of waiting until the node is removed.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "cancel")]
         no_wait: bool,
     },
     /// Run a preferred leader election, for example after a rolling restart.
     Elect {
         /// Topic, or topic:partition,partition; all topics by default.
-        #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions, required_if_eq("unclean", "true"))]
+        #[arg(value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
         topics: Vec<(String, Vec<i32>)>,
         /// Run an unclean leader election: elect the most complete running replica of each partition without a leader.
         /// Acknowledged records that this replica lacks are lost.
         #[arg(long)]
         unclean: bool,
+        /// Do not ask for confirmation. The command asks only on a terminal, for --unclean without topics.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Remove a node that is permanently lost. Fails if the node holds the only replica of any data.
     #[command(alias = "unregister")]
@@ -161,10 +164,17 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
                 };
                 println!("node {node} {done}");
             }
-            ClusterCommand::Elect { topics, unclean } => {
-                let partitions = match topics.is_empty() {
-                    true => None,
-                    false => Some(connection::resolve(&client, &topics).await?),
+            ClusterCommand::Elect {
+                topics,
+                unclean,
+                yes,
+            } => {
+                let partitions = if !topics.is_empty() {
+                    Some(connection::resolve(&client, &topics).await?)
+                } else if unclean {
+                    Some(confirm_leaderless(&client, yes).await?)
+                } else {
+                    None
                 };
                 let elected = client.elect_leaders(partitions.as_ref(), unclean).await?;
                 match remote.json {
@@ -188,6 +198,25 @@ pub fn run(arguments: ClusterArgs) -> Result<ExitCode> {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Returns the partitions without a leader, after a user at a terminal has accepted an unclean election for them.
+async fn confirm_leaderless(client: &Client, yes: bool) -> Result<Partitions> {
+    let mut leaderless = Partitions::new();
+    for topic in client.topics().await? {
+        for partition in topic.partitions.iter().filter(|it| it.leader < 0) {
+            let of_topic = leaderless.entry(topic.name.clone()).or_default();
+            of_topic.push(partition.index);
+        }
+    }
+    if !leaderless.is_empty() && connection::is_interactive() {
+        let topics = Vec::from_iter(leaderless.keys().map(String::as_str)).join(", ");
+        let question = format!(
+            "Elect leaders for the offline partitions of {topics}? Records that the running replicas lack are lost."
+        );
+        connection::confirm(&question, yes)?;
+    }
+    Ok(leaderless)
 }
 
 fn force_quorum(data_dir: &Path, newer_is_lost: bool) -> Result<ExitCode> {

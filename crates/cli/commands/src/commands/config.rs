@@ -12,7 +12,7 @@ use dlog_client::{ClientError, ConfigResource};
 use serde_json::json;
 
 use super::serve::ServeArgs;
-use super::topic::min_insync;
+use super::topic::{min_insync, retention};
 use crate::config::{ConfigError, print, suggestions};
 
 /// `dlog config …`.
@@ -49,6 +49,9 @@ enum ConfigCommand {
         /// Settings and their new values.
         #[arg(required = true, value_parser = setting, value_name = "NAME=VALUE")]
         settings: Vec<(String, String)>,
+        /// Do not ask for confirmation. The command asks only on a terminal, if the new retention deletes records now.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Reset settings of running brokers to the values that they were started with.
     Reset {
@@ -60,13 +63,16 @@ enum ConfigCommand {
         /// Names of the settings.
         #[arg(required = true)]
         names: Vec<String>,
+        /// Do not ask for confirmation. The command asks only on a terminal, if the new retention deletes records now.
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
 #[derive(Debug, Args)]
 struct PrintArgs {
-    /// Show the defaults only: file, environment and flags are ignored.
-    #[arg(long, conflicts_with = "effective")]
+    /// Show only the defaults, whatever the environment contains.
+    #[arg(long, conflicts_with_all = ServeArgs::ids().chain(["effective"]))]
     defaults: bool,
     /// Show the effective values and where each comes from (this is the default).
     #[arg(long)]
@@ -86,7 +92,7 @@ struct PrintArgs {
 /// # Errors
 /// When a setting is wrong, or standard output is closed.
 pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
-    let (remote, broker, changes) = match arguments.command {
+    let (remote, broker, changes, yes) = match arguments.command {
         ConfigCommand::Print(arguments) => {
             return print(&arguments).map(|()| ExitCode::SUCCESS);
         }
@@ -99,23 +105,26 @@ pub fn run(arguments: ConfigArgs) -> anyhow::Result<ExitCode> {
             remote,
             broker,
             settings,
+            yes,
         } => {
             let settings = settings.into_iter();
             let changes = settings.map(|(name, value)| (name, Some(value)));
-            (remote, broker, changes.collect::<Vec<_>>())
+            (remote, broker, changes.collect::<Vec<_>>(), yes)
         }
         ConfigCommand::Reset {
             remote,
             broker,
             names,
+            yes,
         } => {
             let changes = names.into_iter().map(|name| (name, None));
-            (remote, broker, changes.collect())
+            (remote, broker, changes.collect(), yes)
         }
     };
     connection::run(async move {
         let client = remote.connect().await?;
         connection::check_resets(&client, target(broker), &changes).await?;
+        retention::confirm(&client, target(broker), &changes, yes).await?;
         let changed = client.change_settings(target(broker), &changes).await;
         changed.map_err(|error| with_default_hint(error, &changes))?;
         min_insync::warn_if_above_nodes(&client, suggestions::set_in(&changes)).await;

@@ -2,21 +2,20 @@
 
 mod config;
 mod lag;
+mod reset;
 mod why;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
-use clap::{ArgGroup, Args, Subcommand};
-use dlog_cli_common::connection::share_offsets;
-use dlog_cli_common::connection::{self, EXIT_CODES, RemoteArgs, now_ms, topic_partitions};
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use dlog_cli_common::connection::{self, EXIT_CODES, RemoteArgs, topic_partitions};
 use dlog_cli_common::text::write_line;
-use dlog_cli_common::times;
 use dlog_client::{
     Client, CommittedOffset, CommittedOffsets, GroupInfo, GroupMember, ListedGroup, Partitions,
-    Position, StreamsTasks,
+    StreamsTasks,
 };
 use serde_json::json;
 
@@ -68,10 +67,12 @@ enum GroupCommand {
     },
     /// Reset the offsets of a group that has no members. This is a dry run unless you add --execute.
     ///
+    /// A group that does not exist is created. On a terminal, the command asks first.
+    ///
     /// Resetting a share group discards its acknowledgements. For a share group, --shift-by and --to-current use the
     /// stored start offset, which can precede acknowledged records.
     #[command(alias = "seek")]
-    ResetOffsets(ResetArgs),
+    ResetOffsets(reset::ResetArgs),
     /// Delete a group's committed offsets for topics that it no longer consumes.
     DeleteOffsets {
         /// The group.
@@ -80,49 +81,6 @@ enum GroupCommand {
         #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]", required = true, value_parser = topic_partitions)]
         topics: Vec<(String, Vec<i32>)>,
     },
-}
-
-#[derive(Args, Debug)]
-#[command(group = ArgGroup::new("scope").args(["topics", "all_topics"]).required(true))]
-#[command(group = ArgGroup::new("to").args([
-    "to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_timestamp", "by_duration",
-]).required(true))]
-struct ResetArgs {
-    /// The group.
-    group: String,
-    /// Topic, or topic:partition,partition; may be repeated.
-    #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]", value_parser = topic_partitions)]
-    topics: Vec<(String, Vec<i32>)>,
-    /// All topics for which the group has committed offsets.
-    #[arg(long)]
-    all_topics: bool,
-    /// Reset to the oldest record.
-    #[arg(long)]
-    to_earliest: bool,
-    /// Reset to the end, after the newest record.
-    #[arg(long)]
-    to_latest: bool,
-    /// Reset to the committed offset, or to the end of partitions that have none.
-    #[arg(long)]
-    to_current: bool,
-    /// Reset to this offset.
-    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
-    to_offset: Option<i64>,
-    /// Shift the offsets by this many records; a negative number rewinds.
-    #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]
-    shift_by: Option<i64>,
-    /// Reset to the first record at or after this time: 2026-12-17T06:00:00Z, -1h, or Unix ms.
-    #[arg(long, visible_alias = "to-datetime", value_name = "TIME", allow_hyphen_values = true, value_parser = times::time_ms)]
-    to_timestamp: Option<i64>,
-    /// Reset to the first record that is at most this old, such as 1h or 7d. A plain number is in ms.
-    #[arg(long, value_name = "DURATION", value_parser = times::duration_ms)]
-    by_duration: Option<i64>,
-    /// Create the group as a share group if it does not exist.
-    #[arg(long)]
-    share: bool,
-    /// Change the offsets.
-    #[arg(long)]
-    execute: bool,
 }
 
 /// Runs `dlog group`.
@@ -148,7 +106,9 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
                     async |group: &str| client.delete_group(group).await.map(|()| "deleted");
                 connection::each(&groups, delete, |what, group| done(&remote, what, group)).await?;
             }
-            GroupCommand::ResetOffsets(arguments) => reset(&remote, &client, &arguments).await?,
+            GroupCommand::ResetOffsets(arguments) => {
+                reset::run(&remote, &client, &arguments).await?
+            }
             GroupCommand::DeleteOffsets { group, topics } => {
                 let partitions = connection::resolve(&client, &topics).await?;
                 client.delete_offsets(&group, &partitions).await?;
@@ -413,115 +373,4 @@ fn as_json(
         "lag": lag.records,
         "lag_is_known": lag.is_known,
     })
-}
-
-async fn reset(remote: &RemoteArgs, client: &Client, arguments: &ResetArgs) -> Result<()> {
-    let group = &arguments.group;
-    // A group that does not exist becomes a consumer group, unless --share says otherwise.
-    let is_share = arguments.share || client.group(group).await.is_ok_and(|it| it.kind == "share");
-    let committed = if is_share {
-        share_offsets(client, group).await?
-    } else {
-        client.committed(group).await?
-    };
-    let partitions = if arguments.all_topics {
-        let mut of_group = Partitions::new();
-        for (topic, partition) in committed.keys() {
-            of_group.entry(topic.clone()).or_default().push(*partition);
-        }
-        of_group
-    } else {
-        connection::resolve(client, &arguments.topics).await?
-    };
-    let mut plan: BTreeMap<(String, i32), i64> = BTreeMap::new();
-    for (topic, partitions) in &partitions {
-        let found = destination(client, arguments, &committed, topic, partitions).await?;
-        plan.extend(
-            found
-                .into_iter()
-                .map(|(p, offset)| ((topic.clone(), p), offset)),
-        );
-    }
-    if plan.is_empty() {
-        bail!("group {group} has no offsets; name topics with --topic");
-    }
-    if arguments.execute && is_share {
-        client.set_share_offsets(group, &plan).await?;
-    } else if arguments.execute {
-        client.set_offsets(group, &plan).await?;
-    }
-    for ((topic, partition), offset) in &plan {
-        let before = committed
-            .get(&(topic.clone(), *partition))
-            .map(|committed| committed.offset);
-        if remote.json {
-            connection::print_json(&json!({
-                "group": group,
-                "topic": topic,
-                "partition": partition,
-                "offset": before,
-                "new_offset": offset,
-                "executed": arguments.execute,
-            }))?;
-        } else {
-            let before = before.map_or_else(|| "-".to_owned(), |before| before.to_string());
-            write_line!(io::stdout(), "{topic}-{partition}  {before} -> {offset}")?;
-        }
-    }
-    if !arguments.execute && !remote.json {
-        connection::note("nothing was changed; add --execute to change the offsets");
-    }
-    Ok(())
-}
-
-/// The new offset of each partition, limited to the range of existing records.
-async fn destination(
-    client: &Client,
-    arguments: &ResetArgs,
-    committed: &CommittedOffsets,
-    topic: &str,
-    partitions: &[i32],
-) -> Result<BTreeMap<i32, i64>> {
-    let at = async |position| {
-        let found = client.offsets(topic, partitions, position, false);
-        found.await.map_err(connection::with_partition_hint(topic))
-    };
-    let first = at(Position::Beginning).await?;
-    let end = at(Position::End).await?;
-    let found = if arguments.to_earliest {
-        first.clone()
-    } else if arguments.to_latest {
-        end.clone()
-    } else if let Some(ms) = arguments.to_timestamp {
-        at(Position::Timestamp(ms)).await?
-    } else if let Some(ms) = arguments.by_duration {
-        at(Position::Timestamp(now_ms().saturating_sub(ms))).await?
-    } else {
-        let mut found = BTreeMap::new();
-        for &partition in partitions {
-            let now = committed
-                .get(&(topic.to_owned(), partition))
-                .map(|committed| committed.offset);
-            let offset = match (arguments.to_offset, arguments.shift_by, now) {
-                (Some(offset), _, _) => offset,
-                (None, Some(by), Some(now)) => now.saturating_add(by),
-                (None, Some(_), None) => {
-                    bail!(
-                        "{topic}-{partition} has no offset to shift; choose other partitions with --topic"
-                    )
-                }
-                (None, None, now) => {
-                    now.unwrap_or_else(|| end.get(&partition).copied().unwrap_or_default())
-                }
-            };
-            found.insert(partition, offset);
-        }
-        found
-    };
-    let within = found.into_iter().map(|(partition, offset)| {
-        let least = first.get(&partition).copied().unwrap_or(0);
-        let most = end.get(&partition).copied().unwrap_or(i64::MAX);
-        (partition, offset.clamp(least, most.max(least)))
-    });
-    Ok(within.collect())
 }

@@ -4,6 +4,7 @@ mod key_index;
 pub(super) mod min_insync;
 mod redrive;
 mod restore;
+pub(super) mod retention;
 mod tiered;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +89,9 @@ enum TopicCommand {
         /// factor gets at least the default for new topics.
         #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
         replicas: Option<i16>,
+        /// Do not ask for confirmation. The command asks only on a terminal, if the new retention deletes records now.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Reassign partitions to other nodes. The command returns while the new replicas are being copied.
     #[command(group = ArgGroup::new("target").args(["to", "cancel"]).required(true))]
@@ -119,7 +123,7 @@ enum TopicCommand {
     ///
     /// Every group that consumes a source topic receives the records again. The topic TOPIC.redrive-history records
     /// which dead letters were sent, so a later run skips them. The command recognises the headers of share groups,
-    /// Spring, Kafka Connect, Kafka Streams and Quarkus. With --execute, it exits with 1 if a dead letter cannot be sent.
+    /// Spring, Kafka Connect, Kafka Streams and Quarkus. It exits with 1 if a dead letter cannot be sent.
     Redrive(Box<redrive::RedriveArgs>),
     /// Delete a topic's oldest records. This is a dry run unless you add --execute.
     #[command(alias = "trim-prefix")]
@@ -217,12 +221,13 @@ pub fn run(arguments: TopicArgs) -> Result<ExitCode> {
                 resets,
                 partitions,
                 replicas,
+                yes,
             } => {
                 let set = configs.into_iter().map(|(name, value)| (name, Some(value)));
                 let changes: Vec<_> = set
                     .chain(resets.into_iter().map(|name| (name, None)))
                     .collect();
-                alter(&remote, &name, &changes, partitions, replicas).await?;
+                alter(&remote, &name, &changes, partitions, replicas, yes).await?;
             }
             TopicCommand::Delete { names, if_exists } => {
                 let client = remote.connect().await?;
@@ -264,6 +269,7 @@ async fn alter(
     changes: &[(String, Option<String>)],
     partitions: Option<i32>,
     replicas: Option<i16>,
+    yes: bool,
 ) -> Result<()> {
     let client = remote.connect().await?;
     // Some brokers answer changes to a missing topic with an unknown error.
@@ -275,6 +281,7 @@ async fn alter(
     }
     if !changes.is_empty() {
         check_resets(&client, ConfigResource::Topic(name), changes).await?;
+        retention::confirm(&client, ConfigResource::Topic(name), changes, yes).await?;
         let changed = client.change_settings(ConfigResource::Topic(name), changes);
         changed.await.map_err(|error| {
             suggestions::add_to(error, suggestions::set_in(changes), suggestions::for_topic)
@@ -449,9 +456,11 @@ async fn delete_records(
         before.get(partition) == Some(at) && end.get(partition).is_some_and(|end| at < end)
     });
     let held: BTreeMap<i32, i64> = held.collect();
-    let done = match execute {
-        true => client.delete_records(topic, &before).await?,
-        false => before,
+    let done = if execute {
+        client.delete_records(topic, &before).await?
+    } else {
+        client.check_delete_records(topic, &partitions).await?;
+        before
     };
     for (partition, next) in &done {
         let first = first.get(partition).copied().unwrap_or(*next);

@@ -41,6 +41,11 @@ const COMMON_SETTINGS: [(&str, &str); 8] = [
 ];
 
 impl ServeArgs {
+    /// The ids of all flags, for clap's rules.
+    pub fn ids() -> impl Iterator<Item = &'static str> {
+        SETTINGS.iter().map(|it| it.def.name).chain([CONFIG])
+    }
+
     /// A command line with only `--config`, or without flags.
     pub fn with_config(config: Option<PathBuf>) -> Self {
         Self {
