@@ -296,7 +296,7 @@ pub async fn deletable(
         }
         if lacking > 0 {
             return Err(Error::Refused(format!(
-                "the cluster {new} was recovered from {id} with a loss in {lacking} partitions, whose records may still be here: `dlog recover --read-only --cluster {id}` serves a backup. If they are not needed, add --without-successor"
+                "the cluster {new} was recovered from {id} with a loss in {lacking} partitions, whose records may still be here: `dlog recover URL --read-only --cluster {id}` serves a backup. If they are not needed, add --without-successor"
             )));
         }
     }

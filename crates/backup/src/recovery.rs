@@ -484,7 +484,7 @@ fn unrestored(
 
 fn recovered_already(archive: &Archive, new: &str) -> Error {
     Error::Refused(format!(
-        "the cluster {} was recovered already, as cluster {new}. Add nodes to that one with `dlog serve --join`. If it is lost too, recover it with --cluster {new}. If it never served, delete {} and try again",
+        "the cluster {} was recovered already, as cluster {new}. Add nodes to that one with `dlog serve --join ADDRESSES`. If it is lost too, recover it with --cluster {new}. If it never served, delete {} and try again",
         archive.names.cluster(),
         archive.store.url_of(&archive.names.recovered())
     ))

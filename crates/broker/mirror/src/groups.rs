@@ -25,7 +25,7 @@ const PARALLEL_GROUPS: usize = 16;
 const GROUPS_AT_ONCE: usize = 100;
 
 const IN_TRANSACTION: &str = "an open transaction at the source has its offsets in these topics";
-const DENIED: &str = "the mirror lacks the DESCRIBE permission on it at the source; `dlog mirror alter --groups` can leave it out";
+const DENIED: &str = "the mirror lacks the DESCRIBE permission on it at the source; `dlog mirror alter NAME --groups PATTERNS` can leave it out";
 
 /// The result for each group that has offsets in mirrored topics.
 pub(super) type Results = BTreeMap<String, Committed>;

@@ -61,7 +61,7 @@ pub enum BrokerError {
     /// An offline tool has found the journal damaged.
     #[error(
         "the journal is damaged: {damage}. Start the server once, so that its cluster learns of the loss, and stop it cleanly. If it \
-         cannot start, run `dlog log replay --accept-data-loss`"
+         cannot start, run `dlog log replay DATA_DIR --accept-data-loss`"
     )]
     JournalDamaged {
         /// The first damage.

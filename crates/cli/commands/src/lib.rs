@@ -6,14 +6,18 @@
 
 mod commands;
 mod config;
+mod ignored_flags;
+#[cfg(test)]
+mod suggested_commands;
 
+use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use dlog_cli_common::connection;
 
 use commands::serve::ServeArgs;
@@ -224,7 +228,7 @@ const FLAG_HINTS: [(&str, &str); 25] = [
     ),
     (
         "--property",
-        "dlog produce has --key-separator; dlog consume has --template",
+        "dlog produce has --key and --key-separator; dlog consume has --template",
     ),
     (
         "--producer-property",
@@ -259,9 +263,19 @@ const FLAG_HINTS: [(&str, &str); 25] = [
     ("-q", "there is no such flag: dlog prints only the results"),
 ];
 
+/// Parses a command line, whose first word is the program.
+fn try_parse(
+    command: &mut clap::Command,
+    words: impl IntoIterator<Item = OsString>,
+) -> Result<Arguments, clap::Error> {
+    let mut matches = command.try_get_matches_from_mut(words)?;
+    ignored_flags::check(&matches)?;
+    Arguments::from_arg_matches_mut(&mut matches).map_err(|error| error.format(command))
+}
+
 /// The command line. An argument that other programs have, or a setting without `serve` before it, gets a hint.
 fn parse() -> Arguments {
-    Arguments::try_parse().unwrap_or_else(|mut error| {
+    try_parse(&mut Arguments::command(), std::env::args_os()).unwrap_or_else(|mut error| {
         if error.kind() == ErrorKind::UnknownArgument
             && let Some(tip) = tip(&error)
         {

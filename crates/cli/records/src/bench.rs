@@ -67,6 +67,8 @@ enum BenchCommand {
     Group(GroupArgs),
     /// Have many idempotent producers write once each, to measure the memory that idle ones take in
     /// a broker.
+    ///
+    /// Each writes one small record, so only --producers, --connections and --in-flight apply.
     Producers(ProducersArgs),
 }
 

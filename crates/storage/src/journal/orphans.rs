@@ -85,7 +85,7 @@ impl JournalCore {
             return Ok(());
         }
         let error = self.damaged(
-            "a log has used the journal, but its state is missing. Put the log and its journal back in the same data directory, or discard the journaled records with `dlog log replay --accept-data-loss`",
+            "a log has used the journal, but its state is missing. Put the log and its journal back in the same data directory, or discard the journaled records with `dlog log replay DATA_DIR --accept-data-loss`",
         );
         self.fail(&error);
         Err(error)

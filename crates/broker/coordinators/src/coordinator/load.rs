@@ -54,7 +54,7 @@ enum LoadError {
     /// A batch is damaged.
     #[error(
         "{dir} is damaged in the batch at offset {offset}: {source}. Stop the server and restore that directory from a backup, or \
-         continue without the lost records: `dlog log salvage --skip`"
+         continue without the lost records: `dlog log salvage {dir} --skip`"
     )]
     Damaged {
         dir: String,

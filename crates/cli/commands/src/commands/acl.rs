@@ -52,7 +52,8 @@ enum AclCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// List ACLs. Given a resource name, list all ACLs that apply to it, including prefixed and wildcard ACLs.
+    /// List ACLs. Given a resource name, list all ACLs that apply to it, including prefixed and wildcard ACLs. With
+    /// --prefixed, list only the ACLs of that prefix.
     #[command(visible_alias = "ls")]
     List(Selection),
     /// Show or change whether ACLs are enforced.
@@ -136,7 +137,7 @@ pub fn run(arguments: AclArgs) -> Result<ExitCode> {
                 remove(&remote, &client, &selection, yes).await?;
             }
             AclCommand::List(selection) => {
-                let selected = select(&client, &selection.filters_for_names()).await?;
+                let selected = select(&client, &selection.filters_for_names()?).await?;
                 selected.iter().try_for_each(|acl| print(&remote, acl))?;
             }
             AclCommand::Mode { mode: None, .. } => show_mode(&remote, &client).await?,

@@ -54,7 +54,7 @@ pub struct RecoverArgs {
     /// Serve a backup read-only, alongside the running cluster.
     ///
     /// The default is the newest backup. Producers are rejected, and nothing is written to object storage.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["old_cluster_is_gone", "accept_data_loss"])]
     read_only: bool,
     /// Disable retention permanently.
     ///

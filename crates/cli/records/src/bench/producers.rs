@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use dlog_cli_common::connection::{RemoteArgs, now_ms};
 use dlog_client::Connection;
@@ -51,6 +51,7 @@ async fn write_once(
 /// Measures.
 pub(super) async fn run(remote: &RemoteArgs, arguments: ProducersArgs) -> Result<Report> {
     let ProducersArgs { load, producers } = arguments;
+    ensure!(load.acks == -1, "idempotent producers need --acks all");
     let client = remote.connect().await?;
     let lanes = load::lanes(&client, &load).await?;
     let records = Arc::new(AtomicU64::new(0));

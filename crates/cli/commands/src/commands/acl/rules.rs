@@ -151,6 +151,40 @@ impl RuleArgs {
         self.host.iter().map(ToString::to_string).collect()
     }
 
+    /// Fails for an option that would not affect the ACLs. In a selection, that would select more than the user intends.
+    fn check_effects(&self) -> Result<()> {
+        let resources = self.resources();
+        let has_names = resources.iter().any(|it| it.0 != ResourceType::Cluster);
+        ensure!(
+            !self.prefixed || has_names,
+            "--prefixed needs --topic, --group or --transactional-id"
+        );
+        ensure!(
+            !self.producer || !self.topic.is_empty() || !self.transactional_id.is_empty(),
+            "--producer needs --topic"
+        );
+        ensure!(
+            !self.consumer || !self.topic.is_empty() || !self.group.is_empty(),
+            "--consumer needs --topic or --group"
+        );
+        if self.producer || self.consumer {
+            for (kind, name) in resources {
+                self.required_operations(kind, name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn required_operations(&self, kind: ResourceType, name: &str) -> Result<Vec<Operation>> {
+        let operations = self.operations(kind);
+        ensure!(
+            !operations.is_empty(),
+            "name what may be done with the {} {name}: --operation",
+            kind.name().to_ascii_lowercase()
+        );
+        Ok(operations)
+    }
+
     /// The new ACLs: one for each user, address, resource and operation.
     ///
     /// # Errors
@@ -173,19 +207,14 @@ impl RuleArgs {
             !self.producer || !self.topic.is_empty(),
             "--producer needs --topic"
         );
+        self.check_effects()?;
         let hosts = match self.hosts() {
             hosts if hosts.is_empty() => vec![AclHost::Any.to_string()],
             hosts => hosts,
         };
         let mut acls = Vec::new();
         for (kind, name) in resources {
-            let operations = self.operations(kind);
-            ensure!(
-                !operations.is_empty(),
-                "name what may be done with the {} {name}: --operation",
-                kind.name().to_ascii_lowercase()
-            );
-            for operation in operations {
+            for operation in self.required_operations(kind, name)? {
                 check_operation(operation, kind)?;
                 for (principal, permission) in self.principals() {
                     for host in &hosts {
@@ -245,12 +274,17 @@ impl Selection {
             is_limited,
             "name a user with --user, --allow or --deny, a resource such as --topic, or a --host; dlog acl list shows all ACLs"
         );
+        rules.check_effects()?;
         Ok(self.build(|kind| rules.pattern_type(kind).code()))
     }
 
-    /// Filters that select all ACLs that apply to the named resources.
-    pub(super) fn filters_for_names(&self) -> Vec<Filter> {
-        self.build(|_| MATCH)
+    /// Filters that select all ACLs that apply to the named resources, or with `--prefixed` the ACLs of exactly these prefixes.
+    pub(super) fn filters_for_names(&self) -> Result<Vec<Filter>> {
+        if self.rules.prefixed {
+            return self.filters();
+        }
+        self.rules.check_effects()?;
+        Ok(self.build(|_| MATCH))
     }
 
     fn build(&self, pattern_type: impl Fn(ResourceType) -> i8) -> Vec<Filter> {
@@ -346,7 +380,7 @@ mod tests {
                  ALLOW WRITE on LITERAL TRANSACTIONAL_ID `x` for User:a from *",
             ),
             (
-                "--allow a --operation describe,alter-configs --cluster --prefixed",
+                "--allow a --operation describe,alter-configs --cluster",
                 "ALLOW DESCRIBE on LITERAL CLUSTER `kafka-cluster` for User:a from *\n\
                  ALLOW ALTER_CONFIGS on LITERAL CLUSTER `kafka-cluster` for User:a from *",
             ),
@@ -375,6 +409,24 @@ mod tests {
     }
 
     #[test]
+    fn a_selection_ignores_no_option() {
+        for (line, expected) in [
+            ("--user a --producer", "--producer needs"),
+            ("--user a --consumer", "--consumer needs"),
+            ("--user a --prefixed", "--prefixed needs"),
+            ("--cluster --prefixed", "--prefixed needs"),
+            ("--producer --topic t --group g", "the group g"),
+        ] {
+            for filters in [parse(line).filters(), parse(line).filters_for_names()] {
+                let error = filters.unwrap_err().to_string();
+                assert!(error.contains(expected), "{line}: {error}");
+            }
+        }
+        let listed = parse("--topic t --prefixed").filters_for_names().unwrap();
+        assert_eq!(listed[0].pattern_type, PatternType::Prefixed.code());
+    }
+
+    #[test]
     fn the_options_of_add_select_what_it_added() {
         for line in [
             "--allow a --deny b --operation read,write --topic t --topic u --host 10.0.0.5",
@@ -396,7 +448,7 @@ mod tests {
             }
         }
         parse("--operation read").filters().unwrap_err();
-        let all = Selection::default().filters_for_names();
+        let all = Selection::default().filters_for_names().unwrap();
         assert_eq!((all.len(), all[0].name.as_deref()), (1, None));
         let user = &parse("--user a").filters().unwrap()[0];
         assert_eq!(

@@ -51,7 +51,7 @@ pub struct SecureArgs {
     #[arg(long = "node", value_name = "NAME=HOST,ADDRESS", value_parser = node)]
     nodes: Vec<Node>,
     /// Name of the administrator.
-    #[arg(long, value_name = "NAME", default_value = "admin", value_parser = user_name)]
+    #[arg(long, value_name = "NAME", default_value = "admin", value_parser = user_name, conflicts_with = "renew")]
     admin: UserName,
     /// Data directory of each node. Default: /var/lib/dlog with --node, else a directory beside the node's files.
     #[arg(long, value_name = "DIR", value_parser = dlog_cli_common::paths::parser(), conflicts_with = "renew")]

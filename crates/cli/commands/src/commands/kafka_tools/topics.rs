@@ -35,22 +35,22 @@ pub struct Topics {
     #[arg(long)]
     topic: Option<String>,
     /// Partitions of the new topic.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "describe"])]
     partitions: Option<i32>,
     /// Replicas of the new topic.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "describe"])]
     replication_factor: Option<i16>,
     /// A setting of the new topic.
-    #[arg(long, value_name = "NAME=VALUE")]
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["list", "describe"])]
     config: Vec<String>,
     /// Succeed if the topic to create exists.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "describe"])]
     if_not_exists: bool,
     /// Succeed if the topic to describe does not exist.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "create"])]
     if_exists: bool,
     /// Leave out the topics of the broker itself.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "create")]
     exclude_internal: bool,
 }
 

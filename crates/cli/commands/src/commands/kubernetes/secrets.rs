@@ -36,10 +36,10 @@ pub struct SecretsArgs {
     #[arg(long, value_name = "SECRET", requires_all = ["authority", "hosts"])]
     certificate: Option<String>,
     /// The secret with the CA that issues it.
-    #[arg(long, value_name = "SECRET")]
+    #[arg(long, value_name = "SECRET", requires = "certificate")]
     authority: Option<String>,
     /// A host name or address of the certificate; may be repeated.
-    #[arg(long = "host", value_name = "HOST")]
+    #[arg(long = "host", value_name = "HOST", requires = "certificate")]
     hosts: Vec<String>,
     /// A secret with a user's name and a generated password; may be repeated.
     #[arg(long = "login", value_name = "SECRET=USER", value_parser = key_value)]

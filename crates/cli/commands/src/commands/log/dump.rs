@@ -17,6 +17,10 @@ use super::journal::Journals;
 /// Prints the requested part of a log. Returns whether all of it was sound.
 pub(super) fn run(args: &DumpArgs, out: &mut impl Write) -> Result<bool> {
     if args.path.extension().is_some_and(|end| end == "txnindex") {
+        ensure!(
+            !args.records,
+            "--records has no effect on an index, which contains no records"
+        );
         return aborted(args, out);
     }
     ensure!(

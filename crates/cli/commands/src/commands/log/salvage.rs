@@ -19,6 +19,9 @@ use super::{SalvageArgs, dump, logs_at, progress_bar};
 pub(super) fn run(args: &SalvageArgs, out: &mut impl Write) -> Result<bool> {
     let is_kept = |path: &&PathBuf| path.extension().is_some_and(|end| end == "salvage");
     if args.paths.iter().all(|path| is_kept(&path)) {
+        if args.skip || args.cut {
+            bail!("--skip and --cut have no effect on .salvage files, which are only printed");
+        }
         for path in &args.paths {
             print(path, out)?;
         }

@@ -71,6 +71,11 @@ pub(super) async fn forget(
     if let Ok(id) = Uuid::try_parse(topic)
         && client.refresh(topic, false).await.is_err()
     {
+        if held || place.partition.is_some() {
+            bail!(
+                "--held and --partition have no effect with a topic id, which discards the whole topic"
+            );
+        }
         return forget_unknown(remote, &client, id, yes).await;
     }
     let kind = if held { "held" } else { "lost" };
@@ -93,9 +98,9 @@ pub(super) async fn forget(
             .partition
             .map_or_else(|| topic.clone(), |index| format!("{topic}-{index}"));
         let hint = if held {
-            ""
+            String::new()
         } else {
-            ": `dlog remote repair --checksums` also finds damaged ones"
+            format!(": `dlog remote repair {topic} --checksums` also finds damaged ones")
         };
         connection::note(&format!("{name} has no known {kind} records{hint}"));
     } else if !named.is_empty() {
@@ -208,7 +213,7 @@ fn described(topic: &str, mended: &Mended) -> String {
     });
     if !mended.held.is_empty() {
         parts.push(format!(
-            "offsets {} are held: read them with `dlog topic restore {topic} --lost`, and discard them with `dlog \
+            "offsets {} are held: read them with `dlog topic restore {topic} --lost --as NAME`, and discard them with `dlog \
              remote forget {topic} --held`",
             shown(&mended.held)
         ));

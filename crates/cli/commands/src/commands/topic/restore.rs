@@ -45,7 +45,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, conflicts_with = "backup", requires = "new_name")]
     lost: bool,
     /// Restore the deleted topic of this name, and never the existing one.
-    #[arg(long, conflicts_with_all = ["backup", "lost"])]
+    #[arg(long, conflicts_with_all = ["backup", "lost", "id"])]
     deleted: bool,
     /// The name of the new topic; by default the old one, which must be free.
     #[arg(long = "as", value_name = "NAME")]
