@@ -76,6 +76,36 @@ impl Cli {
         Ok(String::from_utf8(output.stdout)?)
     }
 
+    /// Runs a line of arguments, which spaces separate. Returns the exit code and standard error.
+    ///
+    /// # Errors
+    /// When it cannot be run, or a signal ends it.
+    pub fn outcome(&self, line: &str) -> Result<(i32, String)> {
+        let output = self.output(&Vec::from_iter(line.split(' ')))?;
+        let code = output.status.code().context("an exit code")?;
+        Ok((code, String::from_utf8(output.stderr)?))
+    }
+
+    /// Runs a line of arguments on a pseudo-terminal, and types an answer. Returns the exit code and all output.
+    ///
+    /// # Errors
+    /// As [`Cli::outcome`].
+    pub fn on_terminal(&self, line: &str, answer: &str) -> Result<(i32, String)> {
+        let mut script = Command::new("script")
+            .args(["-qec", &format!("exec \"$DLOG\" {line}"), "/dev/null"])
+            .env("DLOG", binary()?)
+            .env("DLOG_BOOTSTRAP", self.broker.to_string())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut stdin = script.stdin.take().context("standard input is piped")?;
+        // The command may have ended without a question.
+        let _ = writeln!(stdin, "{answer}");
+        let output = script.wait_with_output()?;
+        let code = output.status.code().context("an exit code")?;
+        Ok((code, String::from_utf8(output.stdout)?))
+    }
+
     /// As [`Cli::run`], for a command that prints one JSON value per line.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ mod bench;
 mod cli;
 mod cli_failures;
 mod cluster;
+mod command_guards;
 mod command_hints;
 mod committed;
 mod compaction;

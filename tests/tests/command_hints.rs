@@ -5,12 +5,118 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use dlog_system_tests::cluster::Cluster;
 use dlog_system_tests::command::Cli;
 use dlog_system_tests::server::{Server, ServerOptions, binary};
+use dlog_system_tests::{retry, users};
 
 fn stderr(cli: &Cli, line: &str) -> String {
-    let arguments: Vec<_> = line.split(' ').collect();
-    String::from_utf8(cli.output(&arguments).unwrap().stderr).unwrap()
+    cli.outcome(line).unwrap().1
+}
+
+/// The arguments of the last command in a message. The command ends at a backtick, or with the message.
+fn suggested(message: &str) -> &str {
+    let (_, command) = message.rsplit_once("dlog ").expect(message);
+    command.split(['`', '\n']).next().unwrap()
+}
+
+#[test]
+fn a_suggested_command_removes_the_cause_of_its_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(&dir.path().join("data")).unwrap();
+    let cli = Cli::new(server.kafka);
+    let input = dir.path().join("input");
+    std::fs::write(&input, "a\n").unwrap();
+    cli.run(&["topic", "create", "t", "plain"]).unwrap();
+    stderr(&cli, "topic create kept -c dlog.deletion.protection=true");
+    let dead_letters = "group config g --set errors.deadletterqueue.topic.name";
+    for line in [
+        &format!("produce t --expect-offset 0 {}", input.display()),
+        &format!("{dead_letters}=dlq.missing"),
+        "topic delete kept",
+        // The topic has a record by now, which a new share group would skip.
+        "consume t --share-group s --count 0",
+    ] {
+        let message = stderr(&cli, line);
+        let (code, error) = cli.outcome(suggested(&message)).unwrap();
+        assert_eq!(code, 0, "{message}{error}");
+        assert_eq!(cli.outcome(line).unwrap(), (0, String::new()), "{message}");
+    }
+}
+
+#[test]
+fn acl_list_suggests_a_mode_only_to_a_user_who_may_set_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = Server::start(&dir.path().join("open")).unwrap();
+    let message = stderr(&Cli::new(open.kafka), "acl list");
+    assert!(
+        message.contains("set super.users") && !message.contains("acl mode"),
+        "{message}"
+    );
+
+    let options = ServerOptions::new(dir.path().join("secured"));
+    let options = users::with_logins(options, dir.path()).unwrap();
+    let secured = options.start().unwrap();
+    let login = dir.path().join("admin.properties");
+    let (user, password) = (users::ADMIN, users::PASSWORD);
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password={password}\n"
+    );
+    std::fs::write(&login, properties).unwrap();
+    let as_admin = |line: &str| {
+        let line = format!("{line} --command-config {}", login.display());
+        Cli::new(secured.kafka).outcome(&line).unwrap()
+    };
+    assert_eq!(as_admin("acl mode off --yes").0, 0);
+    let (_, message) = as_admin("acl list");
+    assert_eq!(as_admin(&format!("{} --yes", suggested(&message))).0, 0);
+    assert_eq!(as_admin("acl list"), (0, String::new()));
+}
+
+/// The only in-sync replica of two topics is lost.
+#[test]
+fn an_unclean_election_without_a_topic_covers_all_offline_partitions() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_here(&binary().unwrap(), dir.path(), 3, &[]).unwrap();
+    let cli = Cli::new(cluster.address(0));
+    let elect = "cluster elect --unclean";
+    assert_eq!(cli.outcome(elect).unwrap(), (0, String::new()));
+    let (stale, lost) = (cluster.id(1).unwrap(), cluster.id(2).unwrap());
+    let operator = cluster.operator().at(&cluster.address(0).to_string());
+    operator
+        .run("topic create a b -r 2 -c min.insync.replicas=1")
+        .unwrap();
+    let await_partitions = |text: &str| {
+        let check = || {
+            let described = operator.run("topic describe a b")?;
+            anyhow::ensure!(described.matches(text).count() == 2, "{described}");
+            Ok(())
+        };
+        retry(text, check).unwrap();
+    };
+    for topic in ["a", "b"] {
+        operator
+            .run(&format!("topic move {topic} --to {lost},{stale}"))
+            .unwrap();
+    }
+    await_partitions(&format!("replicas [{lost}, {stale}]"));
+    cluster.until_whole().unwrap();
+    cluster.terminate(1).unwrap();
+    await_partitions(&format!("in sync [{lost}]"));
+    for topic in ["a", "b"] {
+        retry("a write", || operator.produce(topic, "1")).unwrap();
+    }
+    cluster.kill(2).unwrap();
+    cluster.launch(1).unwrap();
+    await_partitions("leader none");
+
+    let (code, output) = cli.on_terminal(elect, "n").unwrap();
+    assert!(
+        code == 1 && output.contains("partitions of a, b?"),
+        "{output}"
+    );
+    retry("the election", || operator.run(elect)).unwrap();
+    await_partitions(&format!("leader {stale}"));
 }
 
 #[test]
