@@ -1,13 +1,15 @@
-//! Answers of nodes about offsets, open connections and denied requests.
+//! Answers of nodes about offsets, tolerated failures, open connections and denied requests.
 //!
 //! *Nodes of different releases exchange these types.* `tests/messages` says how they may change.
+
+use std::sync::Arc;
 
 use dlog_security::acl::{Operation, ResourceType};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// A position in a partition.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Position {
     /// Id of the topic.
     #[serde(rename = "t")]
@@ -21,6 +23,9 @@ pub struct Position {
     /// Whether the age of the record there is wanted.
     #[serde(rename = "w")]
     pub wants_time: bool,
+    /// The share group that starts here, if [`Ahead::due`] is wanted. Earlier releases ignore it.
+    #[serde(rename = "q", default, skip_serializing_if = "Option::is_none")]
+    pub share_group: Option<Arc<str>>,
 }
 
 /// The records ahead of a position.
@@ -56,6 +61,20 @@ pub struct Ahead {
     /// The part of `bytes` that is offloaded, if the leader has read its manifest. Earlier releases do not send it.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub offloaded_bytes: Option<u64>,
+    /// Present if the position's share group has delays or running backoffs. Earlier releases do not send it.
+    #[serde(rename = "q", default, skip_serializing_if = "Option::is_none")]
+    pub due: Option<Due>,
+}
+
+/// The lag of a share group whose records are not all due when they are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Due {
+    /// Number of records whose backoff or delay has not ended.
+    #[serde(rename = "n")]
+    pub not_due: i64,
+    /// When the first of the other records became due, Unix ms.
+    #[serde(rename = "m")]
+    pub since_ms: Option<i64>,
 }
 
 impl Ahead {
@@ -69,9 +88,32 @@ impl Ahead {
         self.end.saturating_sub(first).saturating_sub(gaps).max(0)
     }
 
+    /// The start of the lag in time, Unix ms. Records that are not due do not count.
+    pub fn due_since_ms(&self) -> Option<i64> {
+        self.due.map_or(self.since_ms, |due| due.since_ms)
+    }
+
     /// The offset of the next record, if it is the first one of the oldest open transaction.
     pub fn waits_at(&self) -> Option<i64> {
         self.stable.filter(|stable| self.next == Some(*stable))
+    }
+}
+
+/// The number of additional nodes that can fail at the same time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ToleratedFailures {
+    /// The number after which the metadata quorum still has a majority.
+    pub voters: usize,
+    /// The number after which all partitions still accept `acks=all`, and a partition that tolerates no more than that. `None` in a
+    /// cluster without partitions.
+    pub partitions: Option<(usize, String)>,
+}
+
+impl ToleratedFailures {
+    /// The number after which the whole cluster keeps serving.
+    pub fn total(&self) -> usize {
+        let partitions = self.partitions.as_ref();
+        partitions.map_or(self.voters, |it| it.0.min(self.voters))
     }
 }
 

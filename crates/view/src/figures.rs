@@ -75,12 +75,8 @@ pub struct TopicFigures {
     pub with_losses: u32,
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
-fn is_zero(count: &u32) -> bool {
-    *count == 0
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 /// A group, as its coordinator knows it.
@@ -110,7 +106,10 @@ pub struct GroupLag {
 pub struct Lag {
     /// Unread records in the partitions whose lag is known.
     pub records: i64,
-    /// Age of the oldest of them when the lag was measured. `None` if none has a timestamp.
+    /// The part of `records` whose backoff or delay has not ended. Earlier releases do not report it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub not_due: i64,
+    /// Age of the oldest due record when the lag was measured. `None` if none has a timestamp.
     pub age_ms: Option<i64>,
     /// Number of partitions whose lag is known.
     pub known_partitions: usize,
@@ -130,6 +129,7 @@ impl Lag {
     pub fn plus(self, other: Self) -> Self {
         Self {
             records: self.records.saturating_add(other.records),
+            not_due: self.not_due.saturating_add(other.not_due),
             age_ms: self.age_ms.max(other.age_ms),
             known_partitions: self.known_partitions + other.known_partitions,
             unknown_partitions: self.unknown_partitions + other.unknown_partitions,

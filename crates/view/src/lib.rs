@@ -43,5 +43,5 @@ pub mod why;
 
 pub use groups::{GroupSummary, TopicLag};
 pub use reading::{Contact, Reading, Readings, Traffic};
-pub use snapshot::{Facts, NodeSummary, ReportIsr, Snapshot};
+pub use snapshot::{Facts, NodeSummary, OFFSETS_TOPIC, ReportIsr, Snapshot};
 pub use topics::{Health, Share, Size, TopicSummary};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dlog_metadata::record::ReportedIsr;
 use dlog_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 
+use crate::answers::ToleratedFailures;
 use crate::condition::Condition;
 use crate::figures::Lag;
 use crate::groups::{self, GroupSummary, TopicLag};
@@ -16,7 +17,7 @@ use crate::topics::TopicSummary;
 const MAX_CHECKED_NODES: usize = 100;
 
 /// The topic whose leaders coordinate the groups.
-pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Returns the in-sync replicas and the eligible leaders of a partition, which is named by its topic and index.
 pub type ReportIsr<'a> = &'a dyn Fn(&TopicImage, i32, &PartitionImage) -> ReportedIsr;
@@ -75,6 +76,8 @@ pub struct Snapshot {
     /// The most committed records that an in-sync replica of a node lacks, by id. [`Snapshot::new`] leaves this empty.
     #[doc(hidden)]
     pub isr_lags: BTreeMap<i32, i64>,
+    /// The node failures that the cluster tolerates. [`Snapshot::new`] leaves this empty.
+    pub tolerated_failures: Option<ToleratedFailures>,
     /// The topics, by name.
     pub topics: Vec<TopicSummary>,
     /// The groups, by name.

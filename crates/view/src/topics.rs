@@ -34,6 +34,8 @@ pub struct Health {
     pub without_leader: usize,
     /// With fewer in-sync replicas than `acks=all` needs.
     pub below_minimum: usize,
+    /// With either of these two problems.
+    pub unwritable: usize,
     /// With a replica that is not in sync.
     pub under_replicated: usize,
     /// Moving to other replicas.
@@ -105,7 +107,9 @@ fn count(topic: &TopicImage, facts: &Facts<'_>) -> (Health, BTreeMap<i32, Share>
         if is_led || (facts.is_of_clients)(topic) {
             let min_insync = (facts.min_insync)(topic, now);
             health.without_leader += usize::from(!is_led);
-            health.below_minimum += usize::from(isr.is_below_minimum(now, min_insync));
+            let is_below_minimum = isr.is_below_minimum(now, min_insync);
+            health.below_minimum += usize::from(is_below_minimum);
+            health.unwritable += usize::from(!is_led || is_below_minimum);
             health.under_replicated += usize::from(isr.is_under_replicated(now));
         }
         health.moving += usize::from(now.is_moving());

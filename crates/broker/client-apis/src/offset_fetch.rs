@@ -203,6 +203,7 @@ async fn add_lags(
                 partition: offset.partition_index,
                 offset: offset.committed_offset,
                 wants_time: true,
+                share_group: None,
             };
             positions.push((position, 0));
             fields.push(&mut offset.unknown_tagged_fields);

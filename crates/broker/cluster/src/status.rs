@@ -334,7 +334,7 @@ fn working_replicas(
 }
 
 /// The failures that the cluster tolerates. A degraded node counts as failed.
-fn tolerated_failures(
+pub fn tolerated_failures(
     image: &MetadataImage,
     quorum: Quorum<'_>,
     min_insync: MinInsync<'_>,

@@ -6,8 +6,9 @@
 //!
 //! Invariants: a scrape reads memory only. Leaders are asked only while the metrics are scraped, a console is open, or the history is
 //! recorded. The age of a record is read (the header of one batch) only if the group has moved since the last time, or a transaction
-//! is open in the partition. Otherwise a group that stands still costs no disk access, however old its records are. The exception
-//! is a group before the gap of a recovery: each measurement reads a few headers to find the gap.
+//! is open in the partition. Otherwise a group that stands still costs no disk access, however old its records are. One exception
+//! is a group before the gap of a recovery: each measurement reads a few headers to find the gap. Likewise, it reads the
+//! first due record of a share group with delays or running backoffs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -82,6 +83,7 @@ pub async fn measure(state: &Arc<BrokerState>) {
                 partition: one.partition,
                 offset: one.offset,
                 wants_time: known.is_none_or(|known| !known.is_at(one.offset)),
+                share_group: group.membership.is_none().then(|| group.group_id.clone()),
             });
         }
     }

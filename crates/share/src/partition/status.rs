@@ -113,6 +113,14 @@ impl SharePartition {
         }
     }
 
+    /// The first unfinished offset that waits for neither a backoff nor a delay. It may be the offset after the window.
+    pub fn first_due(&self) -> i64 {
+        let is_due =
+            |state: &RunState| !state.is_complete() && !matches!(state, RunState::Waiting(_));
+        let due = self.runs.iter().find(|(_, run)| is_due(&run.state));
+        due.map_or(self.next, |(first, _)| first)
+    }
+
     /// The record for which most others wait, or else the oldest one.
     pub fn blocker(&self, time: Time) -> Option<Unfinished> {
         let longest = self.index.as_ref().and_then(|index| index.longest_queue());

@@ -76,6 +76,8 @@ pub struct Partition {
     pub committed: Option<i64>,
     /// Later records that members of a share group have finished, and later offsets in gaps.
     pub done: i64,
+    /// Number of unread records whose backoff or delay has not ended. `None` if all records are due when they are written.
+    pub not_due: Option<i64>,
     /// The time of the commit by the coordinator's clock, Unix ms.
     pub commit_ms: Option<i64>,
     /// The group has not moved here for at least this time.
@@ -101,7 +103,7 @@ pub struct Log {
     pub start: i64,
     /// The offset after the last unread record.
     pub end: i64,
-    /// The age of the oldest unread record, by its timestamp.
+    /// The age of the oldest due record, by its timestamp or the end of its delay.
     pub age_ms: Option<i64>,
 }
 
@@ -142,10 +144,13 @@ impl Partition {
                 .saturating_sub(ahead.unread(committed, self.done))
                 .saturating_sub(committed);
         }
+        self.not_due = ahead.due.map(|due| due.not_due);
         self.log = Some(Log {
             start: ahead.start,
             end,
-            age_ms: ahead.since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
+            age_ms: ahead
+                .due_since_ms()
+                .map(|ms| now_ms.saturating_sub(ms).max(0)),
         });
     }
 
@@ -169,6 +174,13 @@ impl Partition {
             Some(log.end.saturating_sub(consumed.max(log.start)).max(0))
         };
         unread().unwrap_or(0)
+    }
+
+    /// The unread records that wait for neither a backoff nor a delay.
+    pub(super) fn due(&self) -> i64 {
+        self.unread()
+            .saturating_sub(self.not_due.unwrap_or(0))
+            .max(0)
     }
 
     /// The offsets in the log, if the group has committed none of them.
@@ -262,8 +274,11 @@ impl Facts {
                 && partition.progress().0 > 0
                 && partition.still_ms >= MAX_COMMIT_PAUSE_MS;
         }
-        let is_old = log.age_ms >= Some(BEHIND_AFTER_MS) || (is_long && partition.before.is_some());
-        partition.unread() > 0 && !partition.has_caught_up() && is_old
+        // Records that were there at the start of the window may have become due only now.
+        let was_due = partition.not_due.is_none() || log.age_ms.is_none();
+        let is_old = log.age_ms >= Some(BEHIND_AFTER_MS)
+            || (is_long && partition.before.is_some() && was_due);
+        partition.due() > 0 && !partition.has_caught_up() && is_old
     }
 
     /// The words before the number of unread records: `at least ` if it leaves out a partition that may have some.
@@ -340,7 +355,7 @@ impl Facts {
         let has_records =
             |it: &Partition| it.owner.is_some() && it.log.is_some_and(|log| log.end > log.start);
         let has_no_age = |it: &Partition| {
-            it.unread() > 0 && it.log.is_some_and(|log| log.age_ms.is_none()) && !it.has_caught_up()
+            it.due() > 0 && it.log.is_some_and(|log| log.age_ms.is_none()) && !it.has_caught_up()
         };
         let fetched = LazyCell::new(|| self.fetched_offsets());
         let is_unread = |it: &Partition| {

@@ -37,7 +37,7 @@ pub use summary::{DeadLetters, Queue, QueueBlocker};
 pub use watch::Watches;
 use words::{count, duration, rate};
 
-/// A group is behind when its oldest unread record is this old.
+/// A group is behind when its oldest unread record has been due for this long.
 pub const BEHIND_AFTER_MS: i64 = 60_000;
 
 /// Rates need this much time. Clients commit every 5 s by default.
@@ -199,13 +199,26 @@ fn sentences(facts: &Facts) -> Vec<String> {
         count(unread, "unread record"),
         count(all.len(), "partition"),
     )];
-    let waiting = all.iter().filter(|it| it.unread() > 0);
+    let not_due = all
+        .iter()
+        .map(|it| it.unread() - it.due())
+        .fold(0, i64::saturating_add);
+    let oldest = if not_due > 0 {
+        let records = count(not_due, "record");
+        sentences.push(format!(
+            "This includes {records} whose backoff or delay has not ended."
+        ));
+        "due record"
+    } else {
+        "of them"
+    };
+    let waiting = all.iter().filter(|it| it.due() > 0);
     let oldest_ms = waiting.filter_map(|it| it.log?.age_ms).max();
     if let Some(age_ms) = oldest_ms.filter(|age_ms| *age_ms < BEHIND_AFTER_MS)
         && !all.iter().any(|it| facts.lags(it))
     {
         sentences.push(format!(
-            "The oldest of them is {} old. A group counts as behind once that age reaches {}.",
+            "The oldest {oldest} is {} old. A group counts as behind once that age reaches {}.",
             duration(age_ms),
             duration(BEHIND_AFTER_MS),
         ));

@@ -38,6 +38,9 @@ pub struct ReportedWindow {
     pub behind_key: i64,
     /// Number of records whose dead letters are not written.
     pub letters: i64,
+    /// Number of records that members could fetch now, including those after the window. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<i64>,
     /// Whether the window has no room for a later record.
     pub is_full: bool,
     /// The record for which most others wait, or else the oldest one.

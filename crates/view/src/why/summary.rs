@@ -16,6 +16,9 @@ use super::words::{count, whole};
 pub struct Queue {
     /// Number of records that wait for a delivery.
     pub waiting: i64,
+    /// The part of `waiting` that members could fetch now. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<i64>,
     /// The part of `waiting` whose backoff or delay has not ended.
     pub not_due: i64,
     /// The part of `waiting` that is behind an earlier record of its key.
@@ -76,6 +79,7 @@ impl Queue {
         };
         Self {
             waiting: all().map(waiting).fold(0, i64::saturating_add),
+            ready: all().try_fold(0_i64, |sum, it| Some(sum.saturating_add(ready(it)?))),
             not_due: sum(|it| it.not_due),
             behind_key: sum(|it| it.behind_key),
             locked: sum(|it| it.locked),
@@ -91,7 +95,17 @@ impl Queue {
         // Both are also 0 while no leader has loaded a window.
         let reasons = match (self.not_due, self.behind_key) {
             (0, 0) => String::new(),
-            (due, key) => format!(" ({} not due, {} behind their key)", whole(due), whole(key)),
+            (due, key) => {
+                let ready = self
+                    .ready
+                    .map(|ready| format!("{} ready, ", whole(ready)))
+                    .unwrap_or_default();
+                format!(
+                    " ({ready}{} not due, {} behind their key)",
+                    whole(due),
+                    whole(key)
+                )
+            }
         };
         let mut sentences = vec![format!(
             "Records: {} waiting{reasons}, {} locked, {} waiting to be dead-lettered.",
@@ -104,7 +118,12 @@ impl Queue {
             sentences.push(format!("The states in {partitions} are unknown."));
         }
         if let Some(DeadLetters { topic, records }) = &self.dead_letters {
-            let has = records.map(|records| format!(", which has {}", count(records, "record")));
+            let has = records.map(|records| {
+                format!(
+                    ", which has {}, including any of other groups and any that were sent back",
+                    count(records, "record")
+                )
+            });
             let has = has.unwrap_or_default();
             sentences.push(format!("Dead letters go to {topic}{has}."));
         }
@@ -124,6 +143,15 @@ fn waiting(partition: &Partition) -> i64 {
     let unfinished = partition.unread().max(window.unfinished);
     let others = window.locked.saturating_add(window.letters);
     unfinished.saturating_sub(others).max(0)
+}
+
+/// `None` if the leader runs an earlier release.
+fn ready(partition: &Partition) -> Option<i64> {
+    let ready = partition
+        .window
+        .as_ref()
+        .map_or(Some(i64::MAX), |it| it.ready)?;
+    Some(ready.min(waiting(partition)))
 }
 
 fn blocker(facts: &Facts) -> Option<QueueBlocker> {

@@ -550,6 +550,21 @@ fn records_that_wait_for_their_time_are_no_stall_and_no_lack_of_members() {
 }
 
 #[test]
+fn a_queue_is_behind_only_by_its_due_records() {
+    let verdict = |not_due, age_ms| {
+        let mut facts = queue(3, Hold::Delay, |it| it.not_due = not_due);
+        facts.window_ms = 120_000;
+        let partition = &mut facts.partitions[0];
+        partition.not_due = Some(not_due);
+        partition.log.as_mut().unwrap().age_ms = age_ms;
+        why(&facts).verdict
+    };
+    assert_eq!(verdict(50_000, None), Verdict::Healthy);
+    assert_eq!(verdict(49_000, Some(2000)), Verdict::Healthy);
+    assert_ne!(verdict(49_000, Some(90_000)), Verdict::Healthy);
+}
+
+#[test]
 fn a_key_that_fills_the_window_is_hot_while_it_moves() {
     let mut facts = queue(3, Hold::Locked, one_key);
     assert_eq!(kinds(&facts), ["locked", "full_window"]);

@@ -144,6 +144,7 @@ fn position_of(topic: Uuid, partition: i32, summary: Summary) -> Option<(Positio
         partition,
         offset: summary.start_offset,
         wants_time: true,
+        share_group: None,
     };
     let done = i64::from(summary.delivery_complete_count);
     (position.offset >= 0 && done >= 0).then_some((position, done))

@@ -27,12 +27,10 @@ use super::command::{Answer, Command};
 pub use data_directory::{FolderAnswer, FolderQuestion};
 pub use dlog_broker_node::partitions::Held;
 pub use dlog_view::answers::{
-    Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times,
+    Ahead, Connected, ConnectedClient, Denial, DeniedRequests, Position, Times, ToleratedFailures,
 };
 pub use lagging::{Lagging, LaggingPartition};
-pub use node_status::{
-    FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum, ToleratedFailures,
-};
+pub use node_status::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
 pub use queues::QueuePosition;
 pub use queues::WorkerReservation;
 use quorum::Quorum;

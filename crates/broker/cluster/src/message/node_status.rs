@@ -1,5 +1,6 @@
 //! The messages in which a node reports its offline replicas, its full disk, and the checksums of its records.
 
+use dlog_view::answers::ToleratedFailures;
 use dlog_view::condition::ConditionReport;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -73,24 +74,6 @@ pub struct Offline {
     /// Only the cluster status contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerated_failures: Option<ToleratedFailures>,
-}
-
-/// The number of additional nodes that can fail at the same time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ToleratedFailures {
-    /// The number after which the metadata quorum still has a majority.
-    pub voters: usize,
-    /// The number after which all partitions still accept `acks=all`, and a partition that tolerates no more than that. `None` in a
-    /// cluster without partitions.
-    pub partitions: Option<(usize, String)>,
-}
-
-impl ToleratedFailures {
-    /// The number after which the whole cluster keeps serving.
-    pub fn total(&self) -> usize {
-        let partitions = self.partitions.as_ref();
-        partitions.map_or(self.voters, |it| it.0.min(self.voters))
-    }
 }
 
 /// A range of records of a partition.

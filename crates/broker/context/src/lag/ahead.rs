@@ -7,6 +7,7 @@ use std::time::Duration;
 use dlog_broker_cluster::{PeerAnswer, PeerRequest, Purpose};
 use dlog_broker_node::tiering;
 use dlog_broker_uploads::NextRecord;
+use dlog_view::answers::Due;
 use futures_util::future::join_all;
 
 use crate::state::BrokerState;
@@ -39,7 +40,7 @@ pub async fn ask_leaders(
     }
     by_leader.retain(|leader, _| state.cluster.is_there(&image, *leader));
     let asking = by_leader.into_iter().map(|(leader, places)| async move {
-        let asked = places.iter().map(|at| positions[*at]).collect();
+        let asked = places.iter().map(|at| positions[*at].clone()).collect();
         let answers = ask(state, leader, Purpose::Offsets, asked);
         let answers = dlog_env::transfer::timeout(time_limit, answers).await;
         places.into_iter().zip(answers.unwrap_or_default())
@@ -55,7 +56,7 @@ pub async fn ask_leaders(
 /// members of a share group have finished.
 pub async fn unread(state: &Arc<BrokerState>, positions: &[(Position, i64)]) -> Vec<Option<i64>> {
     let asked = positions.iter().take(MAX_UNREAD_POSITIONS);
-    let asked: Vec<_> = asked.map(|(position, _)| *position).collect();
+    let asked: Vec<_> = asked.map(|(position, _)| position.clone()).collect();
     let mut answers = ask_leaders(state, &asked, UNREAD_TIMEOUT).await;
     answers.resize(positions.len(), None);
     let all = positions.iter().zip(answers);
@@ -149,6 +150,24 @@ fn ahead_of(state: &BrokerState, position: &Position) -> Option<Ahead> {
             NextRecord::OnlySkipped => ahead.end = first,
             NextRecord::Unknown => {}
         }
+    }
+    let key = (position.topic, position.partition);
+    if let Some(group) = &position.share_group
+        && let Some(status) = state.share.due(&state.coordinators, group, key)
+    {
+        let first_due = status.first_due.max(first).min(end);
+        let since_ms = match whole.next_record(first_due..end) {
+            NextRecord::At { time_ms, .. } => time_ms.max(status.delay_end_ms),
+            NextRecord::OnlySkipped => {
+                ahead.end = ahead.end.min(first_due);
+                None
+            }
+            NextRecord::Unknown => None,
+        };
+        ahead.due = Some(Due {
+            not_due: status.not_due,
+            since_ms,
+        });
     }
     Some(ahead)
 }

@@ -31,6 +31,11 @@ impl GroupLag {
     }
 
     /// Timestamp of the oldest unread record, Unix ms.
+    pub fn oldest_ms(&self) -> Option<i64> {
+        self.partitions.iter().filter_map(|one| one.oldest_ms).min()
+    }
+
+    /// The start of the lag in time, Unix ms. Records that are not due do not count.
     pub fn since_ms(&self) -> Option<i64> {
         self.partitions.iter().filter_map(|one| one.since_ms).min()
     }
@@ -57,7 +62,11 @@ pub struct PartitionLag {
     pub done: i64,
     /// Offset of the first unread record. It is not `offset` if that record was deleted.
     pub first: i64,
+    /// The part of `records` whose backoff or delay has not ended.
+    pub not_due: i64,
     /// Timestamp of the first unread record, Unix ms.
+    pub oldest_ms: Option<i64>,
+    /// The same, or for a share group with backoffs or delays the time at which its first due record became due.
     pub since_ms: Option<i64>,
     /// The last stable offset, if a transaction is open.
     pub stable: Option<i64>,
@@ -78,6 +87,8 @@ impl PartitionLag {
             is_empty: false,
             done: 0,
             first: offset,
+            not_due: 0,
+            oldest_ms: None,
             since_ms: None,
             stable: None,
             waits_at: None,
@@ -86,7 +97,7 @@ impl PartitionLag {
 
     /// Whether the age of the record at this offset is known. An open transaction may still remove that record.
     pub fn is_at(&self, offset: i64) -> bool {
-        self.offset == offset && self.since_ms.is_some() && self.stable.is_none()
+        self.offset == offset && self.oldest_ms.is_some() && self.stable.is_none()
     }
 
     /// Applies the leader's answer. Without one, the lag that was known `before` stays.
@@ -106,10 +117,11 @@ impl PartitionLag {
         self.records = ahead.unread(self.offset, self.done);
         // The known timestamp is that of another record if the first one was deleted since.
         let known = before.filter(|before| before.first == self.first);
-        let since_ms = ahead
-            .since_ms
-            .or_else(|| known.and_then(|known| known.since_ms));
-        self.since_ms = since_ms.filter(|_| self.records > 0);
+        let oldest_ms = ahead.since_ms.or_else(|| known?.oldest_ms);
+        self.oldest_ms = oldest_ms.filter(|_| self.records > 0);
+        self.not_due = ahead.due.map_or(0, |due| due.not_due.min(self.records));
+        let since_ms = ahead.due.map_or(oldest_ms, |due| due.since_ms);
+        self.since_ms = since_ms.filter(|_| self.records > self.not_due);
     }
 }
 

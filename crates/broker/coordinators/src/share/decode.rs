@@ -149,7 +149,7 @@ fn facts_of(record: &RecordRef<'_>, delay_header: Option<&[u8]>) -> Scanned {
     }
 }
 
-fn delay_of(value: Option<&[u8]>) -> Delay {
+pub(super) fn delay_of(value: Option<&[u8]>) -> Delay {
     let text = value.and_then(|value| str::from_utf8(value).ok());
     let at_ms = text.and_then(|text| text.trim().parse().ok());
     at_ms.map_or(Delay::Invalid, Delay::Until)

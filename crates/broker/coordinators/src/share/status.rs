@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dlog_share::{Events, ShareKey, SharePartition, Unfinished, WindowCounts};
+use dlog_share::{Delay, Events, ShareKey, SharePartition, Unfinished, WindowCounts};
 use parking_lot::Mutex;
 
 use super::dead_letters::{Original, Originals};
+use super::decode::delay_of;
 use super::partition::Now;
 use super::settings::QueueSettings;
-use super::{ShareGroups, SharePart, warnings};
+use super::{ShareGroups, SharePart, TopicPartition, warnings};
 use crate::state::CoordinatorState;
 
 /// The most keys that one call of [`ShareGroups::statuses`] reads from the log.
@@ -100,6 +101,8 @@ impl RecentEvents {
 pub struct PartStatus {
     pub key: ShareKey,
     pub counts: WindowCounts,
+    /// Number of records that members could fetch now.
+    pub ready: i64,
     /// The size of the window. The budget of the node may lower it.
     pub window: i64,
     /// The record for which most others wait, or else the oldest one.
@@ -111,6 +114,17 @@ pub struct PartStatus {
     /// An unfinished offset whose last read has failed.
     pub unreadable_offset: Option<i64>,
     pub recent_events: Events,
+}
+
+/// The effect of backoffs and delays on the lag of a share-partition.
+#[derive(Clone, Copy, Debug)]
+pub struct DueStatus {
+    /// Number of records whose backoff or delay has not ended.
+    pub not_due: i64,
+    /// The first unfinished offset besides them.
+    pub first_due: i64,
+    /// When the delay of that record ended, Unix ms.
+    pub delay_end_ms: Option<i64>,
 }
 
 /// The sums of a group's share-partitions on this node.
@@ -140,6 +154,34 @@ impl ShareGroups {
             }
         }
         all.into_iter().map(|(status, _)| status).collect()
+    }
+
+    /// `None` if the share-partition is not loaded, or has neither a delay header nor a running backoff. This may wait for the disk.
+    pub fn due(
+        &self,
+        state: &Arc<CoordinatorState>,
+        group: &str,
+        of: TopicPartition,
+    ) -> Option<DueStatus> {
+        let part = self.groups.lock().get(group)?.get(&of)?.clone();
+        let (not_due, first_due, header, now_ms) = part.step(state, |core, now| {
+            let header = now.settings.delay_header().map(<[u8]>::to_vec);
+            (
+                core.counts(&now.rules).not_due,
+                core.first_due(),
+                header,
+                now.time.wall_ms,
+            )
+        })?;
+        (not_due > 0 || header.is_some()).then(|| {
+            let delay_end_ms = header.and_then(|name| part.delay_end_ms(state, first_due, &name));
+            DueStatus {
+                not_due,
+                first_due,
+                // A later time is either invalid, or belongs to a record that a full window keeps waiting.
+                delay_end_ms: delay_end_ms.filter(|at_ms| *at_ms <= now_ms),
+            }
+        })
     }
 
     /// The sums of each group, from memory.
@@ -176,6 +218,7 @@ impl SharePart {
         self.step(state, |core, now| PartStatus {
             key: self.key().clone(),
             counts: core.counts(&now.rules),
+            ready: self.ready_records(core, now),
             window: now.rules.window,
             blocker: core.blocker(now.time),
             blocker_key: None,
@@ -186,6 +229,18 @@ impl SharePart {
                 .counters
                 .recent(self.key(), now.time.monotonic_ms),
         })
+    }
+
+    /// The time in the delay header of a record, if the record can be read.
+    fn delay_end_ms(&self, state: &CoordinatorState, offset: i64, header: &[u8]) -> Option<i64> {
+        let Original::Record(record) = Originals::new(state, self, false).at(offset).ok()?? else {
+            return None;
+        };
+        let found = record.headers.iter().rfind(|it| it.key == header)?;
+        let Delay::Until(at_ms) = delay_of(found.value.as_deref()) else {
+            return None;
+        };
+        Some(at_ms)
     }
 
     /// Number of records that members could fetch now.

@@ -134,6 +134,7 @@ pub(super) fn by_topic(
         let sum: &mut Lag = topics.entry(one.topic_id).or_default();
         *sum = sum.plus(Lag {
             records: one.records,
+            not_due: one.not_due,
             age_ms: one.since_ms.map(|ms| measured_ms.saturating_sub(ms).max(0)),
             known_partitions: usize::from(one.is_known),
             unknown_partitions: usize::from(!one.is_known),

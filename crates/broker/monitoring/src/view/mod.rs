@@ -218,6 +218,11 @@ fn make_snapshot(state: &BrokerState, answers: &Answers) -> Snapshot {
         };
         let mut snapshot = Snapshot::new(&facts, &answers.readings);
         snapshot.conditions = state.cluster.conditions(planner.image);
+        snapshot.tolerated_failures = Some(status::tolerated_failures(
+            planner.image,
+            quorum,
+            &min_insync,
+        ));
         snapshot.storage_faults.clone_from(&answers.storage_faults);
         for (node, records) in answers.isr_lags.values().flatten() {
             let most = snapshot.isr_lags.entry(*node).or_default();

@@ -41,6 +41,7 @@ pub(super) fn windows(state: &BrokerState, group: &str) -> Vec<ReportedWindow> {
         partition: it.key.partition,
         size: it.window,
         unfinished: it.counts.unfinished,
+        ready: Some(it.ready),
         locked: it.counts.locked,
         not_due: it.counts.not_due,
         behind_key: it.counts.behind_key,
@@ -182,6 +183,7 @@ async fn records_of(state: &Arc<BrokerState>, name: &str) -> Option<i64> {
             partition,
             offset: 0,
             wants_time: false,
+            share_group: None,
         });
     let answers = ask_leaders(state, &Vec::from_iter(positions), LEADER_TIMEOUT).await;
     let mut answers = answers.into_iter();

@@ -51,11 +51,13 @@ pub async fn explain(
     let (group, offsets, windows) = ask_for_group(state, id).await?;
     let mut facts = facts_of(state, &group, &offsets);
     queue::add_windows(state, rights, id, &mut facts, windows);
+    let share_group = group.is_share.then(|| Arc::from(id));
     let positions = facts.partitions.iter().map(|it| Position {
         topic: it.topic_id,
         partition: it.index,
         offset: it.committed.unwrap_or(0),
         wants_time: it.committed.is_some(),
+        share_group: share_group.clone(),
     });
     let positions: Vec<_> = positions.collect();
     let (ahead, fetchers) = tokio::join!(
