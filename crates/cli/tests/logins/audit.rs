@@ -131,6 +131,8 @@ impl<'a> Auditor<'a> {
             .await;
         let quota = json!({ "user": "ann", "producer_byte_rate": 5000 });
         self.change("PUT /quotas", quota).await;
+        let quota = json!({ "user": "ann", "consumer_byte_rate": 5000 });
+        self.change("PATCH /quotas", quota).await;
         let setting = json!({ "name": "log.retention.ms", "value": "9d" });
         self.change("PATCH /settings", setting).await;
     }

@@ -351,5 +351,6 @@ pub(super) fn ends_of(topic: &TopicImage, partition: i32) -> Position {
         partition,
         offset: 0,
         wants_time: false,
+        share_group: None,
     }
 }

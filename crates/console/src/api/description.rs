@@ -46,7 +46,7 @@ use super::{
         trim::execute,
         topic_changes::create, topic_changes::alter, topic_changes::delete,
         records::query::query, records::download::download, records::download::decoded, records::produce::produce,
-        records::lookup::lookup, records::redrive::plan, records::redrive::execute,
+        records::lookup::lookup, records::redrive::plan, records::redrive::execute, records::redrive::backlog,
         groups::list,         group::read,
         group::delete,
         history::lag,
@@ -55,7 +55,7 @@ use super::{
         security::users, security::set_password, security::remove_user,
         security::acls, security::add_acl, security::remove_acl,
         decision::check, sign_on::read, sign_on::begin, sign_on::finish, sign_on::renew,
-        security::quotas, security::set_quota, security::denials,
+        security::quotas, security::set_quota, security::change_quota, security::denials,
     ),
     components(schemas(ApiError, topics::TopicOrder, groups::GroupOrder, history::HistorySpan, records::download::Part))
 )]

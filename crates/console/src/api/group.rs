@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -132,13 +133,16 @@ pub(super) async fn describe(
     Ok((info, offsets_of(&committed)))
 }
 
-fn offsets_of(committed: &CommittedOffsets) -> BTreeMap<PartitionKey, i64> {
+pub(super) fn offsets_of(committed: &CommittedOffsets) -> BTreeMap<PartitionKey, i64> {
     let all = committed.iter();
     all.map(|(key, it)| (key.clone(), it.offset)).collect()
 }
 
 /// As [`describe`]. The offsets of a share group come with their lag, because only the coordinators know its finished records.
-async fn describe_with_lags(caller: &Caller, id: &str) -> Result<(GroupInfo, CommittedOffsets)> {
+pub(super) async fn describe_with_lags(
+    caller: &Caller,
+    id: &str,
+) -> Result<(GroupInfo, CommittedOffsets)> {
     let read = |client: Client| async move {
         let info = client.group(id).await?;
         let offsets = match info.kind {
@@ -158,15 +162,17 @@ async fn describe_with_lags(caller: &Caller, id: &str) -> Result<(GroupInfo, Com
 /// Asks the leaders for the records from these offsets on. Without an offset, the answer has no time.
 pub(super) async fn ahead_of(
     caller: &Caller,
+    share_group: Option<&str>,
     offsets: impl Iterator<Item = (&PartitionKey, Option<i64>)>,
 ) -> Vec<Option<Ahead>> {
-    let image = caller.node().image();
+    let (image, share_group) = (caller.node().image(), share_group.map(Arc::from));
     let positions = offsets.map(|((topic, partition), offset)| Position {
         // No leader answers for the id of a deleted topic.
         topic: image.topic(topic).map(|it| it.id).unwrap_or_default(),
         partition: *partition,
         offset: offset.unwrap_or(0),
         wants_time: offset.is_some(),
+        share_group: share_group.clone(),
     });
     let positions: Vec<_> = positions.collect();
     caller.ahead(&positions).await
@@ -195,7 +201,8 @@ pub(super) async fn read(
         .take(MAX_MEASURED)
         .map(|key| (key, offsets.get(key).copied()));
     let measured: Vec<_> = measured.collect();
-    let answers = ahead_of(&caller, measured.into_iter()).await;
+    let share_group = (info.kind == "share").then_some(&*query.id);
+    let answers = ahead_of(&caller, share_group, measured.into_iter()).await;
     let answers = answers.into_iter().chain(std::iter::repeat(None));
     let mut rows = Vec::with_capacity(owners.len());
     for ((key, owner), ahead) in owners.iter().zip(answers) {
@@ -295,9 +302,11 @@ fn lag(committed: &CommittedOffset, ahead: Option<Ahead>, now_ms: i64) -> Lag {
         };
     };
     let records = committed.lag.unwrap_or(ahead.unread(committed.offset, 0));
-    let since_ms = ahead.since_ms.filter(|_| records > 0);
+    let not_due = ahead.due.map_or(0, |due| due.not_due.min(records));
+    let since_ms = ahead.due_since_ms().filter(|_| records > not_due);
     Lag {
         records,
+        not_due,
         age_ms: since_ms.map(|ms| now_ms.saturating_sub(ms).max(0)),
         known_partitions: 1,
         ..Lag::default()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use dlog_view::figures::Lag;
 use dlog_view::why::BEHIND_AFTER_MS;
-use dlog_view::{Contact, GroupSummary, Snapshot, TopicLag};
+use dlog_view::{Contact, GroupSummary, OFFSETS_TOPIC, Snapshot, TopicLag};
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
@@ -55,7 +55,7 @@ pub(super) struct GroupList {
     page: Page,
     /// Number of groups in the whole list that are behind.
     behind: usize,
-    /// Running nodes whose groups the list lacks, completely or in part.
+    /// Nodes whose groups the list lacks, completely or in part.
     missing_nodes: Vec<i32>,
 }
 
@@ -84,7 +84,9 @@ pub(super) struct GroupRow {
 pub(super) struct GroupLag {
     /// Unread records. Deleted ones do not count.
     records: Long,
-    /// Age of the oldest unread record, by its timestamp. Null without such a record or timestamp.
+    /// The part of `records` whose backoff or delay has not ended.
+    not_due: Long,
+    /// Age of the oldest other unread record, by its timestamp or the end of its delay. Null without such a record or timestamp.
     age_ms: Option<Long>,
     /// Whether that age is a minute or more.
     is_behind: bool,
@@ -99,6 +101,7 @@ impl GroupLag {
     pub(super) fn known(lag: Lag) -> Option<Self> {
         (lag.known_partitions > 0 || lag.unknown_partitions == 0).then(|| Self {
             records: Long(lag.records),
+            not_due: Long(lag.not_due),
             age_ms: lag.age_ms.map(Long),
             is_behind: is_behind(lag),
             unknown_partitions: lag.unknown_partitions,
@@ -123,6 +126,13 @@ pub(super) struct SeenGroup<'a> {
 impl SeenGroup<'_> {
     pub(super) fn is_behind(&self) -> bool {
         self.lag.is_some_and(is_behind)
+    }
+
+    /// Whether the group may be behind although its known lag is not.
+    pub(super) fn is_unmeasured(&self) -> bool {
+        let is_partial = |lag: Lag| lag.unknown_partitions + lag.uncommitted_partitions > 0;
+        !self.is_behind()
+            && (self.summary.old_since_ms.is_some() || self.lag.is_none_or(is_partial))
     }
 
     pub(super) fn row(&self) -> GroupRow {
@@ -209,13 +219,19 @@ pub(super) fn sort(groups: &mut [SeenGroup<'_>], order: GroupOrder) {
     });
 }
 
-/// The running nodes that have never reported their groups, or have left some out.
+/// The nodes that have never reported their groups, or have left some out. A node that is down counts while its groups have no new
+/// coordinator.
 pub(super) fn missing_nodes(snapshot: &Snapshot) -> Vec<i32> {
+    let offline = snapshot
+        .topic(OFFSETS_TOPIC)
+        .filter(|it| it.health.without_leader > 0);
     let missing = snapshot.nodes.iter().filter(|node| match &node.reading {
         Some(reading) => {
             reading.figures.groups_left_out > 0 || node.contact == Contact::OlderRelease
         }
-        None => node.is_there,
+        None => {
+            node.is_there || offline.is_some_and(|it| it.nodes.contains_key(&node.broker.node_id))
+        }
     });
     missing.map(|node| node.broker.node_id).collect()
 }

@@ -57,6 +57,7 @@ struct MirroredTopic {
     late_records: Long,
     /// The first ten.
     obstacles: Vec<MirrorObstacle>,
+    obstacle_count: usize,
 }
 
 /// Partitions that do not advance for the same reason.
@@ -145,6 +146,7 @@ fn topic(topic: &TopicStatus) -> MirroredTopic {
         lag_ms: topic.lag_ms.map(Long),
         late_records: Long(topic.late_records),
         obstacles: obstacles.collect(),
+        obstacle_count: topic.obstacles().count(),
     }
 }
 

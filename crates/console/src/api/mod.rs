@@ -148,6 +148,10 @@ fn of_topics() -> Router<Arc<ConsoleState>> {
         .route("/topics/{topic}/trim/plan", post(trim::plan))
         .route("/topics/{topic}/trim", post(trim::execute))
         .route("/topics/{topic}/redrive/plan", post(records::redrive::plan))
+        .route(
+            "/topics/{topic}/redrive/backlog",
+            get(records::redrive::backlog),
+        )
         .route("/topics/{topic}/redrive", post(records::redrive::execute))
         .route("/topics/{topic}/records", post(records::produce::produce))
         .route("/topics/{topic}/records/query", post(records::query::query))

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use dlog_view::TopicSummary;
+use dlog_view::answers::ToleratedFailures;
 use serde::Serialize;
 
 use super::caller::Caller;
@@ -28,6 +29,8 @@ pub(super) struct Overview {
     node_count: usize,
     /// Nodes whose state is `down`.
     nodes_down: usize,
+    /// Null without DESCRIBE on the cluster.
+    tolerance: Option<Tolerance>,
     topic_count: usize,
     partition_count: usize,
     /// Internal topics, which `topic_count` excludes.
@@ -39,7 +42,9 @@ pub(super) struct Overview {
     mirror_count: usize,
     /// Groups whose oldest unread record is a minute old or more.
     groups_behind: usize,
-    /// Whether all running nodes have reported all their groups.
+    /// Other groups whose lag is unknown, incomplete or stale.
+    groups_unmeasured: usize,
+    /// Whether the nodes have reported all groups.
     has_all_groups: bool,
     /// Includes internal topics.
     health: PartitionHealth,
@@ -57,6 +62,34 @@ pub(super) struct Overview {
     nodes: Vec<NodeRow>,
 }
 
+/// The number of additional nodes that can fail at the same time. A degraded node counts as failed.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct Tolerance {
+    /// The number after which the whole cluster keeps serving, as `dlog cluster status` reports it.
+    failures: usize,
+    /// The number after which the metadata quorum still has a majority.
+    quorum_failures: usize,
+    /// A partition that tolerates fewer failures than the quorum, if the caller sees it.
+    weakest_partition: Option<String>,
+}
+
+impl Tolerance {
+    fn new(tolerated: &ToleratedFailures, caller: &Caller) -> Self {
+        let is_visible = |name: &str| {
+            name.rsplit_once('-')
+                .is_some_and(|it| caller.sees_topic(it.0))
+        };
+        let weakest = tolerated.partitions.clone();
+        let weakest = weakest.filter(|(spare, name)| *spare < tolerated.voters && is_visible(name));
+        Self {
+            failures: tolerated.total(),
+            quorum_failures: tolerated.voters,
+            weakest_partition: weakest.map(|(_, name)| name),
+        }
+    }
+}
+
 /// Shows the state of the cluster.
 #[cfg_attr(test, utoipa::path(get, path = "/overview", responses((status = 200, body = Overview))))]
 pub(super) async fn read(caller: Caller) -> Json<Overview> {
@@ -71,13 +104,7 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
     groups::sort(&mut groups, GroupOrder::Lag);
     let nodes = nodes::rows(&caller, &snapshot, &seen);
     let image = caller.node().image();
-    let mut problems = problems::find(
-        snapshot.controller.is_some(),
-        &image,
-        &nodes,
-        &seen,
-        &groups,
-    );
+    let mut problems = problems::find(&snapshot, &image, &nodes, &seen, &groups);
     if caller.sees_cluster() {
         problems.extend(problems::of_configuration(caller.node()));
     }
@@ -85,10 +112,15 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
     let down = nodes.iter().filter(|it| it.state == NodeState::Down);
     let busiest = of_users.iter().take(BUSIEST_TOPICS);
     let p99_us = snapshot.produce_p99_us().filter(|_| caller.sees_cluster());
+    let tolerated = snapshot
+        .tolerated_failures
+        .as_ref()
+        .filter(|_| caller.sees_cluster());
     Json(Overview {
         controller: snapshot.controller,
         node_count: nodes.len(),
         nodes_down: down.count(),
+        tolerance: tolerated.map(|it| Tolerance::new(it, &caller)),
         topic_count: of_users.len(),
         partition_count: of_users.iter().map(|it| it.topic.partitions.len()).sum(),
         internal_topic_count: internal().count(),
@@ -96,6 +128,7 @@ pub(super) async fn read(caller: Caller) -> Json<Overview> {
         group_count: groups.len(),
         mirror_count: image.mirrors().filter(|_| caller.sees_cluster()).count(),
         groups_behind: groups.iter().filter(|it| it.is_behind()).count(),
+        groups_unmeasured: groups.iter().filter(|it| it.is_unmeasured()).count(),
         has_all_groups: groups::missing_nodes(&snapshot).is_empty(),
         health: seen
             .iter()

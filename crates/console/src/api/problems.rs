@@ -3,13 +3,20 @@
 use std::sync::Arc;
 
 use dlog_metadata::MetadataImage;
-use dlog_view::TopicSummary;
 use dlog_view::replica_counts::with_fewer_replicas;
+use dlog_view::{OFFSETS_TOPIC, Snapshot, TopicSummary};
 use serde::Serialize;
 
 use super::groups::{GroupLag, SeenGroup};
 use super::nodes::{Disk, NodeCondition, NodeContact, NodeRow, NodeState};
 use crate::node::Node;
+
+/// The topics that store the state of coordinators.
+const STATE_TOPICS: [(&str, Service); 3] = [
+    (OFFSETS_TOPIC, Service::Groups),
+    ("__share_group_state", Service::Queues),
+    ("__transaction_state", Service::Transactions),
+];
 
 /// A finding that needs attention. Where many topics have the same problem, one finding names the first and counts the others.
 #[derive(Serialize)]
@@ -18,6 +25,14 @@ use crate::node::Node;
 pub(super) enum Problem {
     /// No majority of the voters responds.
     NoController,
+    /// Some coordinators cannot store their state, because partitions of their topic have no leader or too few in-sync replicas.
+    Unavailable {
+        service: Service,
+        /// Number of these partitions. Each one serves an equal share of the clients.
+        partitions: usize,
+        /// Number of all partitions of the topic.
+        total: usize,
+    },
     /// Partitions accept and return no records.
     WithoutLeader(Affected),
     /// Partitions refuse records with `acks=all`.
@@ -73,6 +88,16 @@ pub(super) enum Problem {
     },
 }
 
+/// A feature that depends on coordinators.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) enum Service {
+    Groups,
+    Queues,
+    Transactions,
+}
+
 /// Partitions with the same problem.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -85,13 +110,18 @@ pub(super) struct Affected {
 
 /// All findings. The groups are in the order of their lag.
 pub(super) fn find(
-    has_controller: bool,
+    snapshot: &Snapshot,
     image: &MetadataImage,
     nodes: &[NodeRow],
     topics: &[&TopicSummary],
     groups: &[SeenGroup<'_>],
 ) -> Vec<Problem> {
-    let mut problems = Vec::from_iter((!has_controller).then_some(Problem::NoController));
+    let mut problems = Vec::from_iter(
+        snapshot
+            .controller
+            .is_none()
+            .then_some(Problem::NoController),
+    );
     // A node that is down or sick is the usual cause of the problems of partitions.
     let (down, others): (Vec<_>, Vec<_>) = nodes
         .iter()
@@ -99,6 +129,7 @@ pub(super) fn find(
         .partition(|it| matches!(it, Problem::NodeDown { .. }));
     problems.extend(down);
     problems.extend(nodes.iter().filter_map(of_condition));
+    problems.extend(unavailable(snapshot));
     problems.extend(affected(topics, |it| it.health.without_leader).map(Problem::WithoutLeader));
     problems.extend(affected(topics, |it| it.health.below_minimum).map(Problem::BelowMinimum));
     problems.extend(affected(topics, |it| it.health.with_losses).map(Problem::LostSegments));
@@ -129,6 +160,19 @@ pub(super) fn find(
 pub(super) fn of_configuration(node: &dyn Node) -> impl Iterator<Item = Problem> + use<> {
     let warnings = node.configuration_warnings().into_iter();
     warnings.map(|message| Problem::Configuration { message })
+}
+
+/// Every caller gets these findings, because clients need no permission on the topics to depend on them.
+fn unavailable(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
+    STATE_TOPICS.into_iter().filter_map(|(name, service)| {
+        let summary = snapshot.topic(name)?;
+        let partitions = summary.health.unwritable;
+        (partitions > 0).then(|| Problem::Unavailable {
+            service,
+            partitions,
+            total: summary.topic.partitions.len(),
+        })
+    })
 }
 
 fn affected(topics: &[&TopicSummary], count: impl Fn(&TopicSummary) -> usize) -> Option<Affected> {

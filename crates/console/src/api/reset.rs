@@ -1,6 +1,6 @@
 //! Resets the offsets of a group, in two steps. The plan changes nothing. Its execution names the offsets that it expects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Changer};
 use super::error::{ApiError, Result};
-use super::group::{PartitionKey, ahead_of, describe};
+use super::group::{PartitionKey, ahead_of, describe, describe_with_lags, offsets_of};
 use super::wire::{Body, Long, Params, check_count};
 
 /// Limit of partitions in a reset.
@@ -72,10 +72,16 @@ pub(super) struct ResetPlan {
     members: usize,
     /// The body of the request that executes the plan has these as `moves`.
     moves: Vec<Move>,
-    /// Records that the group will not read.
+    /// Records that the group will not read. Without a committed offset, all records before the new offset count.
     skipped: Long,
     /// Records that the group will read again.
     repeated: Long,
+    /// Records after the start offsets that a share group has finished. Any reset discards this state, so they are delivered again
+    /// unless they lie before the new offset.
+    finished: Long,
+    /// Partitions that the reset leaves unchanged although their topic was selected, because they have no committed offset, or
+    /// because a share group cannot delete one.
+    omitted: usize,
     /// Partitions whose wanted offset was outside the log.
     adjusted: usize,
 }
@@ -110,20 +116,24 @@ pub(super) async fn plan(
     Params(group): Params<GroupId>,
     Body(request): Body<ResetRequest>,
 ) -> Result<Json<ResetPlan>> {
-    let (info, committed) = describe(&caller, &group.id).await?;
+    let (info, with_lags) = describe_with_lags(&caller, &group.id).await?;
+    let committed = offsets_of(&with_lags);
     let keys = chosen(&caller, &request, &committed)?;
+    let selected = selected_count(&caller, &request, &keys)?;
     let mut wanted = wanted(&caller, &request.to, keys, &committed).await?;
     if info.kind == "share" {
         // A share group cannot lose the start offset of a single partition.
         wanted.retain(|_, offset| offset.is_some());
     }
     let keys: Vec<_> = wanted.keys().map(|key| (key, None)).collect();
-    let ends = ahead_of(&caller, keys.into_iter()).await;
+    let ends = ahead_of(&caller, None, keys.into_iter()).await;
     let mut plan = ResetPlan {
         members: info.members.len(),
         moves: Vec::new(),
         skipped: Long(0),
         repeated: Long(0),
+        finished: Long(0),
+        omitted: selected.saturating_sub(wanted.len()),
         adjusted: 0,
     };
     for ((key, offset), ends) in wanted.into_iter().zip(ends) {
@@ -134,6 +144,10 @@ pub(super) async fn plan(
             ))
         };
         let (from, ends) = (committed.get(&key).copied(), ends.ok_or_else(silent)?);
+        let unfinished = with_lags
+            .get(&key)
+            .and_then(|it| it.lag)
+            .filter(|_| info.kind == "share");
         let topic_id = caller.topic(&key.0)?.id.to_string();
         let planned = Move {
             topic: key.0,
@@ -142,7 +156,7 @@ pub(super) async fn plan(
             from: from.map(Long),
             to: offset.map(Long),
         };
-        plan.add(planned, ends);
+        plan.add(planned, ends, unfinished);
     }
     if matches!(request.to, Target::Earliest | Target::Latest) {
         plan.adjusted = 0;
@@ -151,15 +165,21 @@ pub(super) async fn plan(
 }
 
 impl ResetPlan {
-    /// Adds a move, with its new offset limited to the log.
-    fn add(&mut self, planned: Move, ends: Ahead) {
+    /// Adds a move, with its new offset limited to the log. `unfinished` is the lag of a share group.
+    fn add(&mut self, planned: Move, ends: Ahead, unfinished: Option<i64>) {
         let (from, wanted) = (planned.from.map(|it| it.0), planned.to.map(|it| it.0));
         let inside = |offset: i64| offset.min(ends.end).max(ends.start);
         let to = wanted.map(inside);
         self.adjusted += usize::from(to != wanted);
-        if let Some((from, to)) = from.map(inside).zip(to) {
-            self.skipped.0 = self.skipped.0.saturating_add((to - from).max(0));
-            self.repeated.0 = self.repeated.0.saturating_add((from - to).max(0));
+        if let Some(to) = to {
+            let from = from.map_or(ends.start, inside);
+            let unread = ends.unread(from, 0);
+            let finished = unfinished.map_or(0, |lag| unread - lag.clamp(0, unread));
+            let skipped = (to - from).clamp(0, unfinished.unwrap_or(i64::MAX).max(0));
+            let repeated = (from - to).max(0) + finished.min(ends.end - to).max(0);
+            self.skipped.0 = self.skipped.0.saturating_add(skipped);
+            self.repeated.0 = self.repeated.0.saturating_add(repeated);
+            self.finished.0 = self.finished.0.saturating_add(finished);
         }
         self.moves.push(Move {
             to: to.map(Long),
@@ -198,6 +218,22 @@ fn chosen(
         }
     }
     Ok(keys)
+}
+
+/// Number of partitions that a request selects in the topics of `keys`, whether or not the group has offsets in them.
+fn selected_count(caller: &Caller, request: &ResetRequest, keys: &[PartitionKey]) -> Result<usize> {
+    if matches!(request.to, Target::Offsets(_)) {
+        return Ok(BTreeSet::from_iter(keys).len());
+    }
+    let only = request.partitions.as_ref().map(BTreeSet::from_iter);
+    let mut count = 0;
+    for topic in BTreeSet::from_iter(keys.iter().map(|key| &key.0)) {
+        let indexes = (0..).take(caller.topic(topic)?.partitions.len());
+        count += indexes
+            .filter(|index| only.as_ref().is_none_or(|only| only.contains(index)))
+            .count();
+    }
+    Ok(count)
 }
 
 /// The wanted offsets, before they are limited to the logs.

@@ -24,7 +24,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/users", get(users).put(set_password).delete(remove_user))
         .route("/acls", get(acls).post(add_acl).delete(remove_acl))
-        .route("/quotas", get(quotas).put(set_quota))
+        .route("/quotas", get(quotas).put(set_quota).patch(change_quota))
         .route("/denials", get(denials))
 }
 
@@ -263,9 +263,13 @@ pub(super) struct Quota {
     #[serde(skip_serializing_if = "Option::is_none")]
     ip: Option<String>,
     /// Bytes per second and node; null for no limit.
-    producer_byte_rate: Option<f64>,
+    #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schema(value_type = Option<f64>))]
+    producer_byte_rate: Option<Option<f64>>,
     /// Bytes per second and node; null for no limit.
-    consumer_byte_rate: Option<f64>,
+    #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schema(value_type = Option<f64>))]
+    consumer_byte_rate: Option<Option<f64>>,
     /// Percent of one thread on each node; null for no limit.
     #[serde(
         default,
@@ -309,8 +313,8 @@ pub(super) async fn quotas(
     let rows = quotas.into_iter().map(|(mut target, values)| Quota {
         user: target.remove("user").map(Option::unwrap_or_default),
         client_id: target.remove("client-id").map(Option::unwrap_or_default),
-        producer_byte_rate: values.get("producer_byte_rate").copied(),
-        consumer_byte_rate: values.get("consumer_byte_rate").copied(),
+        producer_byte_rate: values.get("producer_byte_rate").copied().map(Some),
+        consumer_byte_rate: values.get("consumer_byte_rate").copied().map(Some),
         ip: target.remove("ip").map(Option::unwrap_or_default),
         request_percentage: values.get(REQUEST_PERCENTAGE).copied().map(Some),
         controller_mutation_rate: values.get(MUTATION_RATE).copied().map(Some),
@@ -332,10 +336,17 @@ pub(super) async fn quotas(
     }))
 }
 
-/// Sets the limits of a quota. An omitted byte rate is removed; any other omitted limit is unchanged. Requires `ALTER_CONFIGS` on
-/// the cluster.
+/// Like PATCH, except that an omitted byte rate is removed.
 #[cfg_attr(test, utoipa::path(put, path = "/quotas", request_body = Quota, responses((status = 204))))]
-pub(super) async fn set_quota(caller: Changer, Body(quota): Body<Quota>) -> Result<StatusCode> {
+pub(super) async fn set_quota(caller: Changer, Body(mut quota): Body<Quota>) -> Result<StatusCode> {
+    quota.producer_byte_rate.get_or_insert_default();
+    quota.consumer_byte_rate.get_or_insert_default();
+    change_quota(caller, Body(quota)).await
+}
+
+/// Changes limits of a quota. Null removes a limit, and an omitted limit is unchanged. Requires `ALTER_CONFIGS` on the cluster.
+#[cfg_attr(test, utoipa::path(patch, path = "/quotas", request_body = Quota, responses((status = 204))))]
+pub(super) async fn change_quota(caller: Changer, Body(quota): Body<Quota>) -> Result<StatusCode> {
     let mut target = QuotaTarget::new();
     for (kind, name) in ENTITY_TYPES
         .into_iter()
@@ -347,8 +358,8 @@ pub(super) async fn set_quota(caller: Changer, Body(quota): Body<Quota>) -> Resu
         }
     }
     let rates = [
-        ("producer_byte_rate", Some(quota.producer_byte_rate)),
-        ("consumer_byte_rate", Some(quota.consumer_byte_rate)),
+        ("producer_byte_rate", quota.producer_byte_rate),
+        ("consumer_byte_rate", quota.consumer_byte_rate),
         (REQUEST_PERCENTAGE, quota.request_percentage),
         (MUTATION_RATE, quota.controller_mutation_rate),
         (CONNECTION_RATE, quota.connection_creation_rate),
@@ -387,8 +398,8 @@ struct Denial {
     denied_by: Option<String>,
 }
 
-/// Lists the requests that the ACLs denied. Requires DESCRIBE on the cluster. A denial is listed only if the user may describe
-/// its topic or group.
+/// Lists the requests that the ACLs denied, up to 1,000 kinds per node. Requires DESCRIBE on the cluster. A denial is listed only
+/// if the user may describe its topic or group.
 #[cfg_attr(test, utoipa::path(get, path = "/denials", params(ListQuery), responses((status = 200, body = DenialList))))]
 pub(super) async fn denials(
     caller: Caller,

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use dlog_client::{Client, ConfigResource, Setting};
 use dlog_metadata::MetadataImage;
 use dlog_metadata::commit_rules;
-use dlog_metadata::configs::{Served, broker as table};
+use dlog_metadata::configs::{Check, ConfigDef, ConfigKind, Served, broker as table};
 use dlog_security::acl::{Operation, Resource};
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,31 @@ struct NodeSetting {
     /// Whether the setting has an effect in this server.
     has_effect: bool,
     help: String,
+    accepts: Option<AcceptedValues>,
+}
+
+/// The values that a setting accepts.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct AcceptedValues {
+    /// All of them, or empty if they cannot be listed.
+    choices: Vec<&'static str>,
+    /// A description, such as `a number from 0 to 1`.
+    description: Option<String>,
+}
+
+impl AcceptedValues {
+    pub(super) fn of(setting: &ConfigDef) -> Self {
+        let choices = match (setting.kind, setting.check) {
+            (ConfigKind::Boolean, _) => vec!["true", "false"],
+            (_, Check::OneOf(words)) => words.to_vec(),
+            _ => Vec::new(),
+        };
+        Self {
+            choices,
+            description: setting.expected(),
+        }
+    }
 }
 
 /// The source of the effective value. `start` is the file, the environment or a flag.
@@ -130,6 +155,7 @@ fn row(setting: Setting, image: &MetadataImage, node: i32) -> NodeSetting {
         is_secret: is_secret && setting.value.is_none(),
         has_effect: !known.is_some_and(|it| matches!(it.served, Served::No(_))),
         help: known.map(|it| it.documentation()).unwrap_or_default(),
+        accepts: known.map(AcceptedValues::of),
         name: setting.name,
         value: setting.value,
     }

@@ -14,6 +14,7 @@ use super::caller::{Caller, ends_of};
 use super::error::Result;
 use super::moves::sorted_in_sync;
 use super::nodes::PageQuery;
+use super::settings::AcceptedValues;
 use super::topics::{self, MAX_LISTED_GROUPS, TopicRow};
 use super::wire::{InPath, Long, Page, Params};
 
@@ -72,6 +73,7 @@ struct SettingRow {
     /// Whether the setting has an effect in this server.
     has_effect: bool,
     help: Option<String>,
+    accepts: Option<AcceptedValues>,
 }
 
 /// Shows a topic with at most 500 partitions. Requires DESCRIBE on the topic.
@@ -143,6 +145,7 @@ pub(super) async fn settings(
             SettingRow {
                 has_effect: !known.is_some_and(|it| matches!(it.served, Served::No(_))),
                 help: known.map(|it| it.documentation()),
+                accepts: known.map(AcceptedValues::of),
                 name: setting.name,
                 value: setting.value,
                 is_set: setting.is_set,

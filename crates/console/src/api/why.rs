@@ -33,6 +33,8 @@ pub(super) struct Causes {
 struct QueueSummary {
     /// Records that wait for a delivery.
     waiting: Long,
+    /// The part of `waiting` that members could fetch now. Null if a leader runs an earlier release.
+    ready: Option<Long>,
     /// The part of `waiting` whose backoff or delay has not ended.
     not_due: Long,
     /// The part of `waiting` that is behind an earlier record of its key.
@@ -45,12 +47,22 @@ struct QueueSummary {
     blocker: Option<BlockingRecord>,
     /// The dead-letter topic, if the caller sees it.
     letter_topic: Option<String>,
-    /// Its records, including those of other groups.
+    /// Its records, including those of other groups and those that were sent back. `/topics/{topic}/redrive/backlog` excludes both.
     letter_topic_records: Option<Long>,
+    /// All dead-letter topics of the group that the caller sees.
+    letter_topics: Vec<LetterTopic>,
     /// A dead-letter topic that an older release has stored. It has no effect until it is set again.
     inactive_letter_topic: Option<String>,
     /// Empty without `DESCRIBE_CONFIGS` on the group.
     settings: Vec<QueueSetting>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct LetterTopic {
+    topic: String,
+    /// As `letter_topic_records`. Null if the topic does not exist, or a leader has not responded.
+    records: Option<Long>,
 }
 
 /// The record for which most others wait, or else the oldest one.
@@ -127,9 +139,15 @@ pub(super) async fn read(caller: Caller, Params(group): Params<GroupId>) -> Resu
 
 fn summary(queue: Queue) -> QueueSummary {
     let settings = queue.settings.into_iter();
+    let letter_topics = queue.dead_letters.iter().map(|it| LetterTopic {
+        topic: it.topic.clone(),
+        records: it.records.map(Long),
+    });
+    let letter_topics = letter_topics.collect();
     let (letter_topic, records) = queue.dead_letters.map(|it| (it.topic, it.records)).unzip();
     QueueSummary {
         waiting: Long(queue.waiting),
+        ready: queue.ready.map(Long),
         not_due: Long(queue.not_due),
         behind_key: Long(queue.behind_key),
         locked: Long(queue.locked),
@@ -146,6 +164,7 @@ fn summary(queue: Queue) -> QueueSummary {
         }),
         letter_topic,
         letter_topic_records: records.flatten().map(Long),
+        letter_topics,
         inactive_letter_topic: queue.inactive_target,
         settings: settings
             .map(|(name, value)| QueueSetting { name, value })

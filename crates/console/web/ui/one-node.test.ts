@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import description from "../../openapi.json";
 import type { Overview } from "../src/api/types";
-import { check, go, open, rows, shows } from "./browser";
+import { button, check, go, open, rows, shows } from "./browser";
 import { api, Cluster, request } from "./cluster";
 
 const cluster = new Cluster();
@@ -40,6 +40,43 @@ test("the first page also appears on a disk that is filling up, with the warning
   await shows(page, "The disk of node 1 is filling up");
   await shows(page, "has no topics yet");
   await check(page, "first-minute-disk");
+});
+
+test("the topic of the schema registry is not the first topic", async () => {
+  const other = new Cluster();
+  onTestFinished(() => other.stop());
+  const node = await other.add();
+  const page = await open(node.url);
+  await shows(page, "has no topics yet.");
+  await api(node, "registry/subjects/greetings-value/versions", { schema: '"string"' });
+  await shows(page, "has no topics yet, except that of the schema registry.");
+  await page.reload();
+  await shows(page, "Waiting for the first record.");
+  await other.run(["produce", "letters"], "hello\n");
+  await shows(page.getByRole("link", { name: "letters" }), "letters");
+});
+
+test("a boolean setting is chosen from a list, and a hint fits its setting", async () => {
+  await cluster.run(["topic", "create", "flags"]);
+  const page = await open(`${cluster.node(1).url}#/topics/flags/settings`);
+  const [dialog, value] = [page.getByRole("dialog"), page.getByLabel("New value")];
+  await button(page, "min.insync.replicas: Change…").click();
+  await shows(dialog, "A whole number from 1");
+  expect(await dialog.innerText()).not.toMatch(/10GB|7d/);
+  await button(page, "Cancel").click();
+  await button(page, "dlog.deletion.protection: Change…").click();
+  expect(await value.locator("option").allInnerTexts()).toEqual(["the default", "true", "false"]);
+  await value.selectOption("true");
+  await shows(dialog, "--config dlog.deletion.protection=true");
+  await check(page, "setting-boolean");
+  await button(page, "Save").click();
+  await shows(page.locator(".head"), "protected from deletion");
+
+  await page.goto(`${cluster.node(1).url}#/settings?filter=unclean.leader.election.enable`);
+  await button(page, "unclean.leader.election.enable: Change…").click();
+  await value.selectOption("false");
+  await button(page, "Save").click();
+  await shows(rows(page, "Settings"), /false\s+set for all nodes/);
 });
 
 test("foreign hosts, origins and proxies get a 403 with the reason, but metrics do not", async () => {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
-use dlog_client::Quota;
-use dlog_redrive::{Error, Options, Placement, Redrive, Report};
+use dlog_client::{Client, Position, Quota};
+use dlog_redrive::{Error, Filter, Options, Placement, Redrive, Report};
 use dlog_security::acl::{Operation, Resource};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -15,13 +15,36 @@ use super::produce::KeyHash;
 use super::unpacking;
 use crate::api::caller::{Caller, Changer};
 use crate::api::error::{ApiError, Result};
-use crate::api::wire::{Body, InPath, Long, check_count};
+use crate::api::wire::{Body, InPath, Long, Params, check_count};
 
 /// Limit of dead letters in a request.
 const MAX_LETTERS: usize = 2000;
 
 /// Time limit of a request.
 const TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Limits of the count of a backlog. An open page repeats it.
+const MAX_COUNTED_OFFSETS: i64 = 50_000;
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+pub(in crate::api) struct BacklogQuery {
+    /// The share group that wrote the dead letters.
+    group: String,
+}
+
+/// The dead letters of one share group.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(in crate::api) struct RedriveBacklog {
+    /// Those that no redrive has sent back.
+    unsent: usize,
+    already_sent: usize,
+    /// Whether the whole topic was read. Otherwise both numbers are lower bounds.
+    is_complete: bool,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -115,6 +138,76 @@ pub(in crate::api) async fn execute(
     };
     // The redrive continues if the client disconnects, so the audit log needs a task that does too.
     tokio::spawn(sending).await.map_err(ApiError::uncertain)?
+}
+
+/// Counts the dead letters of a share group, in at most 50,000 records and 2 s. Requires READ on the topic and on its history topic.
+#[cfg_attr(test, utoipa::path(get, path = "/topics/{topic}/redrive/backlog", params(("topic" = String, Path), BacklogQuery),
+    responses((status = 200, body = RedriveBacklog))))]
+pub(in crate::api) async fn backlog(
+    caller: Caller,
+    InPath(topic): InPath<String>,
+    Params(query): Params<BacklogQuery>,
+) -> Result<Json<RedriveBacklog>> {
+    caller.require(Operation::Read, Resource::topic(&topic))?;
+    let image = caller.topic(&topic)?;
+    let partitions = Vec::from_iter((0..).take(image.partitions.len()));
+    caller.check_quota(Quota::Fetch)?;
+    let limits = &caller.api.reading;
+    let place = limits.enter(&limits.queries).await?;
+    let lease = caller.client().await?;
+    let (client, runtime) = (lease.clone(), Handle::current());
+    let counting = move || runtime.block_on(count(client, &topic, &partitions, query.group));
+    let backlog = unpacking(&place, counting).await?;
+    let backlog = backlog.map_err(|error| api_error(&error, true))?;
+    if backlog.is_complete {
+        lease.done();
+    }
+    Ok(Json(backlog))
+}
+
+/// Counts with a dry run, so that the result agrees with `dlog topic redrive --group`.
+async fn count(
+    client: Client,
+    topic: &str,
+    partitions: &[i32],
+    group: String,
+) -> Result<RedriveBacklog, Error> {
+    let options = Options {
+        filter: Filter {
+            group: Some(group),
+            ..Filter::default()
+        },
+        is_dry_run: true,
+        ..Options::default()
+    };
+    let mut opened = None;
+    let reading = async {
+        let redrive = opened.insert(Redrive::open(client.clone(), topic, options).await?);
+        client.refresh(topic, false).await?;
+        let starts = client
+            .offsets(topic, partitions, Position::Beginning, false)
+            .await?;
+        let ends = client
+            .offsets(topic, partitions, Position::End, true)
+            .await?;
+        let (mut remaining, mut is_complete) = (MAX_COUNTED_OFFSETS, true);
+        for (partition, start) in starts {
+            let end = ends.get(&partition).map_or(start, |end| start.max(*end));
+            // The newest dead letters are the least likely to have been sent back.
+            let first = start.max(end - remaining);
+            remaining -= end - first;
+            is_complete &= first == start;
+            redrive.send_range(partition, first..end).await?;
+        }
+        Ok::<_, Error>(is_complete)
+    };
+    let is_complete = timeout(COUNT_TIMEOUT, reading).await.unwrap_or(Ok(false))?;
+    let report = opened.map(|it| it.report().clone()).unwrap_or_default();
+    Ok(RedriveBacklog {
+        unsent: report.sent.values().sum::<usize>() + report.failed,
+        already_sent: report.already_sent,
+        is_complete,
+    })
 }
 
 /// The inner error is that of a redrive that has started, and may have sent records.

@@ -45,6 +45,12 @@ export type Problem =
   | {
       kind: "no_controller";
     }
+  | {
+      kind: "unavailable";
+      partitions: number;
+      service: Service;
+      total: number;
+    }
   | (Affected & {
       kind: "without_leader";
     })
@@ -109,6 +115,7 @@ export type Problem =
       kind: "configuration";
       message: string;
     };
+export type Service = "groups" | "queues" | "transactions";
 export type Part = "key" | "value" | "record";
 export type Uncommitted = "aborted" | "undecided";
 export type Target =
@@ -140,6 +147,10 @@ export type TopicOrder = "name" | "partitions" | "traffic" | "size" | "problems"
 
 export interface Api {
   [k: string]: unknown;
+}
+export interface AcceptedValues {
+  choices: string[];
+  description?: string | null;
 }
 export interface Acl {
   host: string;
@@ -232,12 +243,18 @@ export interface QueueSummary {
   inactive_letter_topic?: string | null;
   letter_topic?: string | null;
   letter_topic_records?: Long | null;
+  letter_topics: LetterTopic[];
   letters: Long;
   locked: Long;
   not_due: Long;
+  ready?: Long | null;
   settings: QueueSetting[];
   unknown_partitions: number;
   waiting: Long;
+}
+export interface LetterTopic {
+  records?: Long | null;
+  topic: string;
 }
 export interface QueueSetting {
   name: string;
@@ -400,6 +417,7 @@ export interface GroupDetails {
 export interface GroupLag {
   age_ms?: Long | null;
   is_behind: boolean;
+  not_due: Long;
   records: Long;
   uncommitted_partitions: number;
   unknown_partitions: number;
@@ -540,6 +558,7 @@ export interface MirroredTopic {
   lag_records?: Long | null;
   late_records: Long;
   name: string;
+  obstacle_count: number;
   obstacles: MirrorObstacle[];
   partitions: number;
   state: string;
@@ -653,6 +672,7 @@ export interface NodeRow {
   votes: boolean;
 }
 export interface NodeSetting {
+  accepts?: AcceptedValues | null;
   cluster_value?: string | null;
   default?: string | null;
   has_effect: boolean;
@@ -679,6 +699,7 @@ export interface Overview {
   controller?: number | null;
   group_count: number;
   groups_behind: number;
+  groups_unmeasured: number;
   has_all_groups: boolean;
   health: PartitionHealth;
   highest_lag?: GroupRow | null;
@@ -692,6 +713,7 @@ export interface Overview {
   problem_count: number;
   problems: Problem[];
   produce_p99_ms?: number | null;
+  tolerance?: Tolerance | null;
   topic_count: number;
   traffic?: Traffic | null;
 }
@@ -724,6 +746,11 @@ export interface Traffic {
   bytes_in: number;
   bytes_out: number;
   records_in: number;
+}
+export interface Tolerance {
+  failures: number;
+  quorum_failures: number;
+  weakest_partition?: string | null;
 }
 export interface PartitionMove {
   expected: number[];
@@ -829,6 +856,11 @@ export interface RecordQuery {
   until_ms?: Long | null;
   until_offset?: Long | null;
 }
+export interface RedriveBacklog {
+  already_sent: number;
+  is_complete: boolean;
+  unsent: number;
+}
 export interface RedriveFailure {
   count: number;
   reason: string;
@@ -868,8 +900,10 @@ export interface ResetExecution {
 }
 export interface ResetPlan {
   adjusted: number;
+  finished: Long;
   members: number;
   moves: Move[];
+  omitted: number;
   repeated: Long;
   skipped: Long;
 }
@@ -899,6 +933,7 @@ export interface SettingChange {
   value?: string | null;
 }
 export interface SettingRow {
+  accepts?: AcceptedValues | null;
   has_effect: boolean;
   help?: string | null;
   is_set: boolean;

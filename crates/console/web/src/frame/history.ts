@@ -18,7 +18,7 @@ export const history = signal<History>({ records: [], latency: [], lag: [], topi
 /** A lag in ms for a plot. Unread records without a timestamp have no age. */
 export function lagMs(lag: GroupLag | null | undefined): number | null {
   if (lag?.age_ms != null) return Number(lag.age_ms);
-  return lag?.records === "0" && !isPartial(lag) ? 0 : null;
+  return lag && lag.records === lag.not_due && !isPartial(lag) ? 0 : null;
 }
 
 export function addSamples(overview: Overview): void {

@@ -1,5 +1,6 @@
 // What the settings of a topic mean for its page.
 
+import type { Overview } from "../api/types";
 import { durationText, sizeText } from "./format";
 
 /** The values of a topic's settings, by name. */
@@ -32,4 +33,17 @@ export function cleanupText(config: TopicConfig): string {
   const isLimit = (amount: number): boolean => policies(config).includes("delete") && amount >= 0 && amount < 2 ** 63;
   const limits = [isLimit(ms) && durationText(ms), isLimit(bytes) && `${sizeText(bytes)} per partition`].filter(Boolean);
   return `retention ${limits.join(" or ") || "unlimited"} · cleanup policy ${policies(config).join(", ") || "none"}`;
+}
+
+/** The schema registry creates this topic by itself. */
+const SCHEMAS_TOPIC = "_schemas";
+
+/** The busiest topic that a user has created. */
+export function firstTopic({ busiest }: Overview): string | undefined {
+  return busiest.find((topic) => topic.name !== SCHEMAS_TOPIC)?.name;
+}
+
+/** The number of topics that users have created. It may be one too high if the overview does not list all topics. */
+export function ownTopicCount({ topic_count, busiest }: Overview): number {
+  return topic_count - busiest.filter((topic) => topic.name === SCHEMAS_TOPIC).length;
 }

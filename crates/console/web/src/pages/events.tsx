@@ -96,7 +96,8 @@ export function LastEvents(): JSX.Element {
             <span class="name">{PROBLEMS.includes(it.kind) ? <Flag>{textOf(it)}</Flag> : textOf(it)}</span>
           </li>
         ))}
-        {data && events.length === 0 && <li class="dim">Nothing has changed.</li>}
+        {data && events.length === 0 && <li class="dim">No change was recorded.</li>}
+        {data && events.length < data.events.length && <li class="dim">Some events are missing.</li>}
       </ul>
     </Panel>
   );

@@ -7,6 +7,7 @@ import type { Overview } from "../api/types";
 import { dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { commandLine } from "../lib/shell";
+import { firstTopic } from "../lib/topic";
 import { Action, Copy, Head, Panel } from "../parts/layout";
 import { Problems } from "./problems";
 import { ProduceDialog } from "./records/produce";
@@ -17,7 +18,7 @@ const TOPIC = "greetings";
 const SHOWN_RECORDS = 8;
 
 export function FirstMinute({ totals }: { totals: Overview }): JSX.Element {
-  const topic = totals.busiest[0]?.name;
+  const topic = firstTopic(totals);
   useView("Overview", topic ? dlog("consume", [topic], { "--from": "beginning" }) : dlog("topic list"));
   const [isProducing, setIsProducing] = useState(false);
   const broker = session.value?.bootstrap ?? "127.0.0.1:9092";
@@ -34,7 +35,11 @@ export function FirstMinute({ totals }: { totals: Overview }): JSX.Element {
   return (
     <div class="first">
       <Head
-        title={topic ? "The first topic exists." : "The cluster is running and has no topics yet."}
+        title={
+          topic
+            ? "The first topic exists."
+            : `The cluster is running and has no topics yet${totals.topic_count > 0 ? ", except that of the schema registry" : ""}.`
+        }
         facts={`Every Kafka client works with ${broker}. Records appear here when they arrive.`}
       />
       <Problems totals={totals} />

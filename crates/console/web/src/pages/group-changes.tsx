@@ -10,7 +10,7 @@ import { counted, listed } from "../lib/format";
 import { partitionsOf } from "../lib/shell";
 import { type Change, ChangeDialog } from "../parts/dialog";
 import { Failed, Warning } from "../parts/layout";
-import { Name, Num } from "../parts/values";
+import { lagRecordsText, Name, Num } from "../parts/values";
 import { planOf, toSide } from "./reset";
 
 /** The topics that the dialog names. */
@@ -50,7 +50,7 @@ export function DeleteGroupDialog({ group, onClose }: { group: GroupDetails; onC
           </b>{" "}
           with its offsets in {counted(plan.page.total, "partition")}
           {plan.topics.length > 0 && ` of ${listed(plan.topics.slice(0, NAMED), plan.topics.length)}`}.
-          {plan.lag && ` It has ${counted(plan.lag.records, "unread record")}.`} A new consumer of this group starts according to
+          {plan.lag && ` It has ${lagRecordsText(plan.lag, "unread record")}.`} A new consumer of this group starts according to
           auto.offset.reset.
         </p>
       )}

@@ -6,15 +6,15 @@ import { lagMs } from "../frame/history";
 import { address, dlog, session, useView } from "../frame/state";
 import { topicHref } from "../lib/address";
 import { counted, durationText, whole } from "../lib/format";
+import type { Reset } from "../lib/resets";
 import { lacks } from "../parts/dialog";
 import { Action, Failed, Head, OlderNodes, Panel } from "../parts/layout";
 import { Plot, type Point, SpanPick, withPoint } from "../parts/plot";
 import { type Column, Pager, Table } from "../parts/table";
-import { Flag, isPartial, Lag, LagRecords, lagText, Name, Num } from "../parts/values";
+import { Flag, isPartial, Lag, LagRecords, lagRecordsText, lagText, Name, Num } from "../parts/values";
 import { DeleteGroupDialog, DeleteOffsetDialog } from "./group-changes";
 import { QueueRecords, QueueSettings } from "./queue";
 import { ResetDialog, UndoNote } from "./reset";
-import type { Undo } from "./undo";
 import { Why } from "./why";
 
 const PAGE_ROWS = 100;
@@ -61,6 +61,7 @@ function stateText({ lag, member_count, topics, kind, uncommitted_partitions }: 
   if (topics.length === 0) return `has ${members} and no offsets.`;
   if (!lag || (lag.records === "0" && lag.unknown_partitions > 0)) return `has ${members}. Its lag is unknown.`;
   if (lag.records === "0") return `has ${members} and no lag${uncommitted_partitions > 0 ? " where it has committed" : ""}.`;
+  if (lag.records === lag.not_due && !isPartial(lag)) return `has ${members} and ${counted(lag.records, "record")} not yet due.`;
   const bound = (lag.unknown_partitions + uncommitted_partitions > 0 && "at least ") || (kind === "share" && "at most ") || "";
   return `has ${members} and a lag of ${bound}${lagText(lag)}.`;
 }
@@ -69,7 +70,7 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
   const { data, source, failure } = usePoll<GroupDetails>("group", { id, after: address.value.query.after, limit: PAGE_ROWS });
   const causes = usePoll<Causes>(failure && !failure.isTemporary ? undefined : "group/why", { id }, WHY_INTERVAL_MS);
   useView(id, dlog(causes.data && causes.data.verdict !== "healthy" ? "group why" : "group describe", [id]));
-  const [reset, setReset] = useState<{ undo?: Undo }>();
+  const [reset, setReset] = useState<{ undo?: Reset }>();
   const [isDeleting, setIsDeleting] = useState(false);
   const blocked = lacks(data?.missing_rights, "READ", "group");
   const queue = causes.data?.queue;
@@ -130,7 +131,7 @@ function LagPlot({ group }: { group: GroupDetails }): JSX.Element {
   return (
     <Plot
       title="Lag"
-      aside={group.lag && `${isPartial(group.lag) ? "at least " : ""}${counted(group.lag.records, "record")}`}
+      aside={group.lag && lagRecordsText(group.lag, "record")}
       isLag
       history={["group/history", { id: group.id }]}
       points={points}

@@ -4,9 +4,11 @@ import type { GroupList, GroupRow } from "../api/types";
 import { address, dlog, overview, useView } from "../frame/state";
 import { groupHref } from "../lib/address";
 import { counted, listed, whole } from "../lib/format";
+import { firstTopic } from "../lib/topic";
 import { Failed, Head, Panel, Warning } from "../parts/layout";
 import { type Column, FilterInput, listQuery, Pager, Table } from "../parts/table";
 import { Lag, LagRecords, Name, Old } from "../parts/values";
+import { visibilityText } from "./topics";
 
 const PAGE_ROWS = 100;
 
@@ -46,14 +48,17 @@ export function GroupsPage(): JSX.Element {
     <>
       <Head
         title={totals ? `${count}, ${totals.groups_behind > 0 ? whole(totals.groups_behind) : "none"} behind.` : "Groups"}
-        facts="Lag is the age of the oldest unread record. A group counts as behind once its lag reaches one minute."
+        facts={`Lag is the age of the oldest unread record that is due. A group counts as behind once its lag reaches one minute.${visibilityText()}`}
       />
+      {totals && totals.groups_unmeasured > 0 && (
+        <p class="note">The lag of {counted(totals.groups_unmeasured, "group")} is not fully known, so more may be behind.</p>
+      )}
       <GroupTable />
     </>
   );
 }
 
-function FirstGroup({ topic = overview.value?.busiest[0]?.name }: { topic?: string }): JSX.Element {
+function FirstGroup({ topic = overview.value && firstTopic(overview.value) }: { topic?: string }): JSX.Element {
   if (!topic) return <>A group appears when its first consumer starts.</>;
   return (
     <>

@@ -43,6 +43,10 @@ function Obstacles({ mirror }: { mirror: MirrorRow }): JSX.Element {
       return `${listed(names, partition_count)}: ${reason}.`;
     }),
   );
+  for (const { name, obstacles, obstacle_count } of mirror.topics) {
+    if (obstacle_count > obstacles.length)
+      lines.push(`${name}: ${counted(obstacle_count - obstacles.length, "more cause")}, which dlog mirror status lists.`);
+  }
   lines.push(...mirror.problems.map((line) => `${line}.`));
   if (mirror.failure) lines.push(`The last cut-over has failed: ${mirror.failure}.`);
   return (
@@ -61,7 +65,7 @@ function Summary({ mirror }: { mirror: MirrorRow }): JSX.Element {
   return (
     <footer class="dim">
       {whole(done_count)} of {counted(topic_count, "topic")} cut over.
-      {topics.length < topic_count && ` The first ${topics.length} are shown.`}
+      {topics.length < topic_count && ` The table and the warnings cover the ${topics.length} most urgent ones.`}
       {age != null && ` The offsets of ${counted(groups, "group")} were copied ${durationText(age)} ago.`}
     </footer>
   );

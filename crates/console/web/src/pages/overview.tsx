@@ -1,10 +1,11 @@
 import type { JSX } from "preact";
 import { useRef } from "preact/hooks";
-import type { Overview, Problem, TopicRow } from "../api/types";
+import type { Overview, Problem, Tolerance, TopicRow } from "../api/types";
 import { history } from "../frame/history";
 import { dlog, overview, session, useView } from "../frame/state";
 import { groupHref } from "../lib/address";
 import { counted, durationText, rateText, sizeText, whole } from "../lib/format";
+import { ownTopicCount } from "../lib/topic";
 import { Head, Panel } from "../parts/layout";
 import { Plot, SpanPick, Sparkline } from "../parts/plot";
 import { type Column, Table } from "../parts/table";
@@ -14,7 +15,7 @@ import { FirstMinute } from "./first-minute";
 import { LatencyPlot } from "./latency";
 import { DiskUse, NodeState, safetyText } from "./nodes/list";
 import { findingCount, Problems } from "./problems";
-import { TOPIC_COLUMNS } from "./topics";
+import { TOPIC_COLUMNS, visibilityText } from "./topics";
 
 const SINCE_OPENED: Column<TopicRow> = {
   title: "Trend",
@@ -27,8 +28,8 @@ export function OverviewPage(): JSX.Element {
   // The first minute stays on the screen when its topic appears. A user may also see no topic because of missing rights.
   const isNew = useRef<boolean | undefined>(undefined);
   if (!totals) return <Head title="Overview" />;
-  isNew.current ??= totals.topic_count === 0 && !session.value?.user;
-  const isFirstMinute = isNew.current && totals.topic_count <= 1 && totals.problems.every(allowsFirstMinute);
+  isNew.current ??= ownTopicCount(totals) === 0 && !session.value?.user;
+  const isFirstMinute = isNew.current && ownTopicCount(totals) <= 1 && totals.problems.every(allowsFirstMinute);
   return isFirstMinute ? <FirstMinute totals={totals} /> : <Cluster totals={totals} />;
 }
 
@@ -54,10 +55,19 @@ function headline(totals: Overview): string {
     (cause && "All partitions have a leader.") ||
     (health.under_replicated > 0 && "Some replicas are not in sync.") ||
     "All partitions are in sync.";
+  const outages = problems.filter((it) => it.kind === "unavailable");
+  const services = new Intl.ListFormat("en-GB").format(outages.map((it) => it.service));
+  const unavailable =
+    services && `${outages.every((it) => it.partitions === it.total) ? "All" : "Some"} ${services} are unavailable.`;
   const count = cause ? 0 : findingCount(totals);
-  return [cause, effect, count > 0 && `${counted(count, "problem")} need${count === 1 ? "s" : ""} attention.`]
+  return [cause, effect, unavailable, count > 0 && `${counted(count, "problem")} need${count === 1 ? "s" : ""} attention.`]
     .filter(Boolean)
     .join(" ");
+}
+
+function toleranceText({ failures, quorum_failures, weakest_partition }: Tolerance): string {
+  const limit = failures < quorum_failures ? `, limited by ${weakest_partition ?? "a partition"}` : "";
+  return `tolerates ${failures === 0 ? "no node failure" : counted(failures, "node failure")}${limit}`;
 }
 
 /** The problems and the nodes count internal topics, so the totals include them too. */
@@ -74,10 +84,13 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
     withInternal(totals.topic_count, totals.internal_topic_count, "topic"),
     withInternal(totals.partition_count, totals.internal_partition_count, "partition"),
   ];
-  const safety = totals.node_count === totals.nodes.length ? [safetyText(totals.nodes)] : [];
+  const safety = [
+    totals.tolerance && toleranceText(totals.tolerance),
+    totals.node_count === totals.nodes.length && safetyText(totals.nodes),
+  ];
   return (
     <>
-      <Head title={headline(totals)} facts={[...counts, ...safety].join(" · ")}>
+      <Head title={headline(totals)} facts={[...counts, ...safety].filter(Boolean).join(" · ")}>
         <SpanPick />
       </Head>
       <div class="columns">
@@ -112,6 +125,7 @@ function Cluster({ totals }: { totals: Overview }): JSX.Element {
           <LastEvents />
         </div>
       </div>
+      {visibilityText() && <p class="dim">{visibilityText()}</p>}
     </>
   );
 }
@@ -139,6 +153,7 @@ function Plots({ totals }: { totals: Overview }): JSX.Element {
         text={durationText}
       >
         {group ? <Lag of={group.lag} /> : <small>{totals.has_all_groups ? "no groups" : "unknown"}</small>}
+        {group?.lag && (totals.groups_unmeasured > 0 || !totals.has_all_groups) && <small> of the known lags</small>}
       </Plot>
     </div>
   );

@@ -1,12 +1,12 @@
 // The findings of the overview, as sentences with a link to their evidence.
 
 import type { ComponentChildren, JSX } from "preact";
-import type { Affected, Overview, Problem } from "../api/types";
+import type { Affected, Overview, Problem, Service } from "../api/types";
 import { dlog } from "../frame/state";
 import { groupHref, href, topicHref } from "../lib/address";
 import { counted, sizeText, whole } from "../lib/format";
 import { Panel } from "../parts/layout";
-import { Flag, isPartial, lagText, Name } from "../parts/values";
+import { Flag, isPartial, lagRecordsText, lagText, Name } from "../parts/values";
 import { DownAdvice } from "./nodes/advice";
 
 interface Finding {
@@ -30,6 +30,12 @@ function command(words: string, ...names: string[]): JSX.Element {
   return <code key={words}>{dlog(words, names)}</code>;
 }
 
+const EFFECTS: Record<Service, string> = {
+  groups: "Their consumers cannot join or commit offsets, whichever topics they read.",
+  queues: "Their workers cannot finish jobs, whichever topics they read.",
+  transactions: "Their producers cannot begin or commit, whichever topics they write.",
+};
+
 function finding(problem: Problem): Finding {
   switch (problem.kind) {
     case "no_controller":
@@ -38,6 +44,14 @@ function finding(problem: Problem): Finding {
         text: "No leader can be elected, and topics cannot be changed. Start the nodes that are down.",
         isBad: true,
       };
+    case "unavailable": {
+      const { service, partitions, total } = problem;
+      return {
+        title: `${partitions === total ? "All" : "Some"} ${service} are unavailable.`,
+        text: `${whole(partitions)} of the ${counted(total, "partition")} that store their state cannot be written. ${EFFECTS[service]}`,
+        isBad: true,
+      };
+    }
     case "without_leader":
       return { ...ofPartitions(problem, "no leader", "Clients can neither read nor write there."), isBad: true };
     case "below_minimum":
@@ -113,7 +127,7 @@ function finding(problem: Problem): Finding {
       const bound = isPartial(problem.lag) ? "at least " : "";
       return {
         title: [<Name key="group" of={problem.group} />, ` has a lag of ${bound}${lagText(problem.lag)} in ${problem.topic}.`],
-        text: `It has ${bound}${counted(problem.lag.records, "unread record")} and ${problem.members === 0 ? "no members" : counted(problem.members, "member")}.`,
+        text: `It has ${lagRecordsText(problem.lag, "unread record")} and ${problem.members === 0 ? "no members" : counted(problem.members, "member")}.`,
         target: groupHref(problem.group),
       };
     }
@@ -140,6 +154,7 @@ export function findingCount({ problem_count, groups_behind }: Overview): number
 
 function keyOf(problem: Problem): string {
   if (problem.kind === "configuration") return problem.kind + problem.message;
+  if (problem.kind === "unavailable") return problem.kind + problem.service;
   return problem.kind + ("node" in problem ? problem.node : "group" in problem ? problem.group : "");
 }
 

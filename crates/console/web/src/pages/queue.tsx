@@ -1,36 +1,70 @@
 // The records of a share group by their state, and the settings of its queue.
 
 import type { JSX } from "preact";
-import type { BlockingRecord, QueueSummary } from "../api/types";
+import { useEffect, useState } from "preact/hooks";
+import { type Failure, read, topicPath } from "../api/client";
+import { type Polled, useOnce, usePoll } from "../api/poll";
+import type { BlockingRecord, LetterTopic, QueueSummary, RedriveBacklog, TopicDetails } from "../api/types";
 import { topicHref } from "../lib/address";
 import { counted, whole } from "../lib/format";
 import { Panel } from "../parts/layout";
 import { Flag, Name, Num, SettingValue } from "../parts/values";
 
-/** The parts of the waiting records that no member can fetch. */
-function heldText({ not_due, behind_key }: QueueSummary): string {
-  const parts = [not_due !== "0" && `${whole(not_due)} not due`, behind_key !== "0" && `${whole(behind_key)} behind their key`];
+/** Each count reads the dead-letter topic. */
+const BACKLOG_INTERVAL_MS = 10_000;
+
+/** The parts of the waiting records. */
+function waitingText({ waiting, ready, not_due, behind_key }: QueueSummary): string {
+  const rest = ready == null ? 0 : Number(waiting) - Number(ready) - Number(not_due) - Number(behind_key);
+  const parts = [
+    ready != null && waiting !== "0" && `${whole(ready)} ready`,
+    not_due !== "0" && `${whole(not_due)} not due`,
+    behind_key !== "0" && `${whole(behind_key)} behind their key`,
+    rest > 0 && `${whole(rest)} beyond the window`,
+  ];
   return parts.map((part) => (part ? ` · ${part}` : "")).join("");
 }
 
-function Dead({ group, queue }: { group: string; queue: QueueSummary }): JSX.Element {
-  const { letters, letter_topic: topic, letter_topic_records: records } = queue;
+/** The counts of a group's dead letters. They are not requested without READ on the topic, or again after a rejection. */
+function useBacklog(group: string, { topic, records }: LetterTopic): Polled<RedriveBacklog> {
+  const hasRecords = Number(records) > 0;
+  const details = useOnce(
+    async () => (hasRecords ? read<TopicDetails>(topicPath(topic), { query: { limit: 0 } }) : undefined),
+    [hasRecords],
+  ).data;
+  const [rejection, setRejection] = useState<Failure>();
+  const isReadable = details && !details.missing_rights.includes("READ") && !rejection;
+  const backlog = usePoll<RedriveBacklog>(
+    isReadable ? topicPath(topic, "/redrive/backlog") : undefined,
+    { group },
+    BACKLOG_INTERVAL_MS,
+  );
+  useEffect(() => setRejection(backlog.failure?.code === "forbidden" ? backlog.failure : undefined), [backlog.failure]);
+  return hasRecords ? backlog : {};
+}
+
+function DeadLetters({ group, of }: { group: string; of: LetterTopic }): JSX.Element {
+  const { data, failure } = useBacklog(group, of);
+  const backlog = failure ? undefined : data;
+  const bound = backlog?.is_complete ? "" : "at least ";
+  const count = backlog ? bound + counted(backlog.unsent, "dead letter") : of.records === "0" ? "0 dead letters" : "dead letters";
+  const notes = [
+    backlog && backlog.already_sent > 0 && `${bound}${whole(backlog.already_sent)} more sent back`,
+    backlog && !backlog.is_complete && "only a part of the topic was counted",
+    !backlog && Number(of.records) > 0 && `at most ${whole(of.records ?? 0)}, counting other groups' and those sent back`,
+    failure?.message,
+  ];
   return (
-    <>
-      <Num of={letters} /> <span class="dim">waiting to be dead-lettered</span>
-      {topic != null && (
-        <>
-          {" · "}
-          <a
-            class="underlined"
-            href={topicHref(topic, "records", { "header.__dlq.errors.group": group })}
-            title="Show this group's dead letters"
-          >
-            {records == null ? "dead letters" : counted(records, "dead letter")} in <Name of={topic} />
-          </a>
-        </>
-      )}
-    </>
+    <p>
+      <a
+        class="underlined"
+        href={topicHref(of.topic, "records", { "header.__dlq.errors.group": group })}
+        title="Show this group's dead letters, including those sent back"
+      >
+        {count} in <Name of={of.topic} />
+      </a>
+      <span class="dim">{notes.map((note) => (note ? ` · ${note}` : "")).join("")}</span>
+    </p>
   );
 }
 
@@ -58,7 +92,7 @@ export function QueueRecords({ group, queue }: { group: string; queue: QueueSumm
         <dt>Waiting</dt>
         <dd>
           <Num of={queue.waiting} />
-          <span class="dim">{heldText(queue)}</span>
+          <span class="dim">{waitingText(queue)}</span>
         </dd>
         <dt>Locked</dt>
         <dd>
@@ -66,7 +100,10 @@ export function QueueRecords({ group, queue }: { group: string; queue: QueueSumm
         </dd>
         <dt>Dead</dt>
         <dd>
-          <Dead group={group} queue={queue} />
+          <Num of={queue.letters} /> <span class="dim">waiting to be dead-lettered</span>
+          {queue.letter_topics.map((it) => (
+            <DeadLetters key={it.topic} group={group} of={it} />
+          ))}
         </dd>
         {queue.blocker && <Blocker record={queue.blocker} />}
       </dl>

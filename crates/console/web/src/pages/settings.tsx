@@ -7,9 +7,9 @@ import { usePoll } from "../api/poll";
 import type { NodeList, NodeSetting, NodeSettingChange, NodeSettings } from "../api/types";
 import { address, dlog, setQuery, useView } from "../frame/state";
 import { counted } from "../lib/format";
-import { blockedBy, Field } from "../parts/dialog";
+import { blockedBy } from "../parts/dialog";
 import { Action, Failed, Head, Panel, Pick, Warning } from "../parts/layout";
-import { SettingDialog } from "../parts/setting-dialog";
+import { SettingDialog, ValueField } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingName, SettingValue } from "../parts/values";
 
@@ -123,15 +123,12 @@ function NodeDialog({ node, shown, onClose }: { node: number; shown: NodeSetting
             value={scope}
             onPick={setScope}
           />
-          <Field label="New value" hint="Empty removes the value. Sizes and durations may have units, such as 10GB or 7d.">
-            <input
-              name="value"
-              required={own(setting) == null}
-              autocomplete="off"
-              autocapitalize="none"
-              defaultValue={shown.node_value ?? shown.cluster_value ?? ""}
-            />
-          </Field>
+          <ValueField
+            setting={shown}
+            initial={shown.node_value ?? shown.cluster_value ?? ""}
+            empty="the inherited value"
+            isRequired={own(setting) == null}
+          />
           {scope === "cluster" && setting.origin === "node" && (
             <Warning>Node {node} has a value of its own, which stays in effect.</Warning>
           )}

@@ -169,6 +169,7 @@ export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element
     },
   });
   const bytes = topic?.summary?.bytes;
+  const bound = topic?.summary?.health.without_leader ? "at least " : "";
   const isDisabled = useIsDisabled("delete.topic.enable");
   return (
     <ChangeDialog
@@ -181,8 +182,8 @@ export function DeleteDialog({ name, shown, onClose }: DeleteProps): JSX.Element
       onClose={onClose}
     >
       <p>
-        This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${sizeText(bytes)})`}, and the offsets of
-        its groups.
+        This deletes <b class="name">{name}</b> with all its records{bytes != null && ` (${bound}${sizeText(bytes)})`}, and the
+        offsets of its groups.
       </p>
       {isDisabled ? (
         <Warning>Topics cannot be deleted, because delete.topic.enable is false.</Warning>

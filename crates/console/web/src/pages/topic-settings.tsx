@@ -4,9 +4,9 @@ import { change, read, topicPath } from "../api/client";
 import { usePoll } from "../api/poll";
 import type { SettingRow, TopicChange, TopicDetails, TopicSettings } from "../api/types";
 import { address, dlog, useView } from "../frame/state";
-import { Field, lacks, noController } from "../parts/dialog";
+import { lacks, noController } from "../parts/dialog";
 import { Action, Failed, Panel, Warning } from "../parts/layout";
-import { SettingDialog } from "../parts/setting-dialog";
+import { SettingDialog, ValueField } from "../parts/setting-dialog";
 import { type Column, FilterInput, Table } from "../parts/table";
 import { SettingName, SettingValue } from "../parts/values";
 import { RetentionPlan } from "./trim";
@@ -78,15 +78,7 @@ function TopicDialog({ topic, shown, onClose }: { topic: string; shown: SettingR
           <p>
             It is <code>{setting.value}</code> now{setting.is_set ? "" : ", the default"}.
           </p>
-          <Field label="New value" hint="Empty for the default. Sizes and durations may have units, such as 10GB or 7d.">
-            <input
-              name="value"
-              autocomplete="off"
-              autocapitalize="none"
-              defaultValue={own(shown) ?? ""}
-              onInput={(event) => setTyped(event.currentTarget.value.trim())}
-            />
-          </Field>
+          <ValueField setting={shown} initial={own(shown) ?? ""} empty="the default" onInput={setTyped} />
           {/^(retention\.|cleanup\.policy)/.test(name) && (
             <Warning>Records that the new value does not keep are deleted within minutes.</Warning>
           )}

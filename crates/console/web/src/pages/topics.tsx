@@ -32,6 +32,7 @@ export const TOPIC_COLUMNS = {
     class: "number minor",
     cell: (topic) => (
       <span title="The number of readable offsets. With compaction or transactions, it exceeds the number of records.">
+        {topic.offsets != null && isPartial(topic) && "at least "}
         <Num of={topic.offsets} />
       </span>
     ),
@@ -62,11 +63,20 @@ export function TopicState({ topic }: { topic: TopicRow }): JSX.Element {
   );
 }
 
+/** Whether the size and the offsets leave out partitions. */
+function isPartial(topic: TopicRow): boolean {
+  return topic.health.without_leader > 0 && topic.old_since_ms == null;
+}
+
+/** A user cannot learn whether ACLs hide anything, so every user gets this sentence. It starts with a space. */
+export function visibilityText(): string {
+  return session.value?.has_logins ? " The counts cover only the topics and groups that you may describe." : "";
+}
+
 export function TopicSize({ topic }: { topic: TopicRow }): JSX.Element {
-  const isPartial = topic.bytes != null && topic.health.without_leader > 0 && topic.old_since_ms == null;
   return (
     <>
-      {isPartial && "at least "}
+      {topic.bytes != null && isPartial(topic) && "at least "}
       <Size of={topic.bytes} />
       <Old sinceMs={topic.old_since_ms} />
     </>
@@ -91,6 +101,7 @@ function Readers({ topic }: { topic: TopicRow }): JSX.Element {
           + {whole(more)}
         </a>
       )}
+      {overview.value?.has_all_groups === false && <span class="faint">possibly more</span>}
     </>
   );
 }
@@ -114,7 +125,10 @@ export function TopicsPage(): JSX.Element {
   );
   return (
     <>
-      <Head title={data ? `${counted(data.page.total, "topic")}${filter ? " with this filter" : ""}.` : "Topics"}>
+      <Head
+        title={data ? `${counted(data.page.total, "topic")}${filter ? " with this filter" : ""}.` : "Topics"}
+        facts={(internal ? "" : "Internal topics are not counted.") + visibilityText()}
+      >
         <Action blocked={blocked} onClick={() => setIsCreating(true)}>
           Create topic…
         </Action>

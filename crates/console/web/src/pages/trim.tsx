@@ -46,9 +46,10 @@ function offsetsOf(cuts: Cut[]): string {
 /** What a new value of `retention.ms` or `retention.bytes` deletes now. A wrong value is reported when it is saved. */
 export function RetentionPlan({ topic, name, value }: { topic: string; name: string; value: string }): JSX.Element {
   const body: TrimRequest = { before: name === "retention.ms" ? { retention_ms: value } : { retention_bytes: value } };
-  const { plan } = usePlan((signal) => read<TrimPlan>(topicPath(topic, "/trim/plan"), { body, signal }), [body]);
+  const { plan, failure } = usePlan((signal) => read<TrimPlan>(topicPath(topic, "/trim/plan"), { body, signal }), [body]);
   return (
     <div aria-live="polite">
+      {failure?.isTemporary && <Failed action="Cannot tell which records this value deletes" failure={failure} />}
       {plan?.cuts.length === 0 && <p>This value deletes none of the present records.</p>}
       {plan && plan.cuts.length > 0 && (
         <>

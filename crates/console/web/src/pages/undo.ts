@@ -1,45 +1,44 @@
-// The offsets before the last reset of a group. This browser keeps them for a day.
+// The offsets before each reset of a group. This browser keeps them for a day.
 
 import { signal } from "@preact/signals";
 import { now } from "../api/client";
-import type { Move } from "../api/types";
 import { session, store, stored } from "../frame/state";
+import type { Reset } from "../lib/resets";
 
 const KEEP_MS = 24 * 60 * 60 * 1000;
 
-export interface Undo {
-  group: string;
-  atMs: number;
-  moves: Move[];
-  /** Whether these moves have undone a reset. */
-  isUndone: boolean;
-}
-
 /** Also holds them if the browser's storage is full or forbidden. */
-const kept = signal<Undo[]>([]);
+const kept = signal<Reset[]>([]);
 
 function key(): string {
   return `undo.${session.value?.cluster_id}`;
 }
 
-function all(): Undo[] {
-  const saved: Undo[] = JSON.parse(stored(key()) ?? "[]");
-  const newestFirst = [...kept.value, ...saved].sort((one, other) => other.atMs - one.atMs);
-  const isLatest = (undo: Undo, at: number): boolean => newestFirst.findIndex((it) => it.group === undo.group) === at;
-  return newestFirst.filter((undo, at) => undo.atMs > now() - KEEP_MS && isLatest(undo, at));
+function isSame(one: Reset, other: Reset): boolean {
+  return one.group === other.group && one.atMs === other.atMs;
 }
 
-export function undoOf(group: string): Undo | undefined {
-  return all().find((undo) => undo.group === group);
+function all(): Reset[] {
+  const saved: Reset[] = JSON.parse(stored(key()) ?? "[]");
+  const resets = [...kept.value, ...saved.filter((reset) => !kept.value.some((it) => isSame(it, reset)))];
+  return resets.filter((reset) => reset.atMs > now() - KEEP_MS).sort((one, other) => other.atMs - one.atMs);
 }
 
-/** Replaces the old offsets of a group. Returns whether they outlive this page. */
-export function keepUndo(group: string, undo: Undo | undefined): boolean {
-  kept.value = [...(undo ? [undo] : []), ...all().filter((it) => it.group !== group)];
-  return store(key(), JSON.stringify(kept.value));
+function keep(resets: Reset[]): boolean {
+  kept.value = resets;
+  return store(key(), JSON.stringify(resets));
 }
 
-/** The old offsets, as `kafka-consumer-groups --reset-offsets --from-file` reads them. */
-export function undoFile({ moves }: Undo): string {
-  return moves.flatMap(({ topic, partition, from }) => (from == null ? [] : `${topic},${partition},${from}\n`)).join("");
+/** The newest is first. */
+export function resetsOf(group: string): Reset[] {
+  return all().filter((reset) => reset.group === group);
+}
+
+/** Returns whether the old offsets outlive this page. */
+export function keepReset(reset: Reset): boolean {
+  return keep([reset, ...all()]);
+}
+
+export function forgetReset(reset: Reset): void {
+  keep(all().filter((it) => !isSame(it, reset)));
 }

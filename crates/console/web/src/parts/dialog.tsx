@@ -22,7 +22,7 @@ export function Dialog({ title, onClose, children }: DialogProps): JSX.Element {
   useLayoutEffect(() => {
     const dialog = element.current;
     dialog?.showModal();
-    dialog?.querySelector<HTMLElement>("input, textarea")?.focus();
+    dialog?.querySelector<HTMLElement>("input, textarea, select[name=value]")?.focus();
     // Closing gives the focus back to the button that opened the dialog.
     return () => dialog?.close();
   }, []);

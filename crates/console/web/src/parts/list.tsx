@@ -1,6 +1,7 @@
 // The frame that lists with a filter share.
 
 import type { ComponentChildren, JSX } from "preact";
+import { read } from "../api/client";
 import { type Polled, usePoll } from "../api/poll";
 import type { Page } from "../api/types";
 import { address } from "../frame/state";
@@ -13,6 +14,21 @@ const INTERVAL_MS = 5000;
 export function useList<T>(path: string, intervalMs = INTERVAL_MS): Polled<T> {
   const { filter, after } = address.value.query;
   return usePoll<T>(path, { filter, after, limit: PAGE_ROWS }, intervalMs);
+}
+
+/** Reads the pages of a filtered list until `find` returns a row. */
+export async function findInList<L extends { page: Page }, R>(
+  path: string,
+  filter: string | null | undefined,
+  find: (list: L) => R | undefined,
+): Promise<R | undefined> {
+  for (let after: number | null | undefined = 0; after != null;) {
+    const list: L = await read<L>(path, { query: { filter, after } });
+    const row = find(list);
+    if (row !== undefined) return row;
+    after = list.page.next;
+  }
+  return undefined;
 }
 
 interface Props {

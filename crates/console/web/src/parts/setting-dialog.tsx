@@ -2,7 +2,9 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { type Change, ChangeDialog } from "./dialog";
+import type { AcceptedValues } from "../api/types";
+import { sentence } from "../lib/format";
+import { type Change, ChangeDialog, Field } from "./dialog";
 
 interface Props<S> {
   shown: S;
@@ -48,5 +50,50 @@ export function SettingDialog<S extends { name: string; help?: string | null }>(
       <p class="dim">{setting.help}</p>
       {children(setting)}
     </ChangeDialog>
+  );
+}
+
+interface ValueProps {
+  setting: { name: string; accepts?: AcceptedValues | null };
+  initial: string;
+  /** What an empty value means, such as `the default`. */
+  empty: string;
+  isRequired?: boolean;
+  onInput?: (value: string) => void;
+}
+
+function valueHint({ name, accepts }: ValueProps["setting"]): string {
+  if (name.endsWith(".ms")) return "Milliseconds, or a duration such as 30s or 7d.";
+  if (/\.bytes(\.|$)/.test(name)) return "Bytes, or a size such as 512KB or 10GB.";
+  return sentence(accepts?.description ?? "");
+}
+
+/** The field `value`: a list if the setting has few values, and otherwise text. */
+export function ValueField({ setting, initial, empty, isRequired, onInput }: ValueProps): JSX.Element {
+  const choices = setting.accepts?.choices ?? [];
+  const [chosen, setChosen] = useState(choices.find((choice) => choice.toLowerCase() === initial.trim().toLowerCase()) ?? "");
+  if (choices.length > 0) {
+    return (
+      <Field label="New value">
+        <select name="value" required={isRequired} value={chosen} onInput={(event) => setChosen(event.currentTarget.value)}>
+          <option value="">{empty}</option>
+          {choices.map((choice) => (
+            <option key={choice}>{choice}</option>
+          ))}
+        </select>
+      </Field>
+    );
+  }
+  return (
+    <Field label="New value" hint={`${valueHint(setting)} Empty for ${empty}.`.trim()}>
+      <input
+        name="value"
+        required={isRequired}
+        autocomplete="off"
+        autocapitalize="none"
+        defaultValue={initial}
+        onInput={(event) => onInput?.(event.currentTarget.value.trim())}
+      />
+    </Field>
   );
 }

@@ -3,7 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { now } from "../api/client";
 import type { GroupLag, Long } from "../api/types";
-import { counted, durationText, rateText, sizeText } from "../lib/format";
+import { counted, durationText, rateText, sizeText, whole } from "../lib/format";
 import { Icon } from "./icon";
 
 export function Unknown(): JSX.Element {
@@ -51,14 +51,23 @@ export function isPartial(lag: GroupLag): boolean {
 
 export function lagText(lag: GroupLag): string {
   if (lag.age_ms != null) return durationText(lag.age_ms);
-  if (lag.records !== "0") return counted(lag.records, "record");
+  if (lag.records !== lag.not_due) return counted(lag.records, "record");
   return isPartial(lag) ? "unknown" : "none";
+}
+
+function notDueText({ not_due }: GroupLag): string {
+  return not_due === "0" ? "" : ` (${whole(not_due)} not due)`;
+}
+
+/** `at least 5 unread records (2 not due)`. */
+export function lagRecordsText(lag: GroupLag, noun: string): string {
+  return `${isPartial(lag) ? "at least " : ""}${counted(lag.records, noun)}${notDueText(lag)}`;
 }
 
 /** A lag in time. */
 export function Lag({ of }: { of: GroupLag | null | undefined }): JSX.Element {
   if (!of) return <Unknown />;
-  const text = (isPartial(of) && of.records !== "0" ? "at least " : "") + lagText(of);
+  const text = (isPartial(of) && of.records !== of.not_due ? "at least " : "") + lagText(of);
   return of.is_behind ? <Flag>{text} behind</Flag> : <>{text}</>;
 }
 
@@ -68,6 +77,7 @@ export function LagRecords({ of }: { of: GroupLag | null | undefined }): JSX.Ele
     <>
       {of && isPartial(of) && "at least "}
       <Num of={of?.records} />
+      {of && notDueText(of)}
     </>
   );
 }

@@ -2,13 +2,13 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, now, read } from "../../api/client";
+import { change, now } from "../../api/client";
 import type { Acl, AclList, Denial, DenialList } from "../../api/types";
 import { dlog, session, useView } from "../../frame/state";
 import { durationText, whole } from "../../lib/format";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
-import { List, useList } from "../../parts/list";
+import { findInList, List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
 
@@ -49,12 +49,7 @@ function aclText({ permission, principal, operation, resource_type, pattern_type
 }
 
 async function exists(acl: Acl): Promise<boolean> {
-  for (let after: number | null | undefined = 0; after != null;) {
-    const { acls, page }: AclList = await read<AclList>("acls", { query: { filter: acl.principal, after } });
-    if (acls.some((it) => aclKey(it) === aclKey(acl))) return true;
-    after = page.next;
-  }
-  return false;
+  return Boolean(await findInList("acls", acl.principal, ({ acls }: AclList) => acls.find((it) => aclKey(it) === aclKey(acl))));
 }
 
 export function Acls(): JSX.Element {
@@ -219,9 +214,10 @@ export function Denials(): JSX.Element {
           rows={list.data?.denials ?? []}
           rowKey={key}
           source={list.source}
-          empty="No denial is listed. A node forgets its denials when it restarts."
+          empty="No denial is listed."
         />
       </List>
+      <p class="dim">Each node keeps up to 1,000 kinds of denial, and forgets them when it restarts.</p>
       {allowed && <AddDialog start={allowed} onClose={() => setAllowed(undefined)} />}
     </>
   );

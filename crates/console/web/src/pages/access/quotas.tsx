@@ -1,22 +1,32 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, read } from "../../api/client";
+import { change } from "../../api/client";
 import type { Quota, QuotaList } from "../../api/types";
 import { dlog, useView } from "../../frame/state";
 import { parseSize, sizeText } from "../../lib/format";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
-import { List, useList } from "../../parts/list";
+import { findInList, List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
 import { ThrottledClients } from "../throttled";
 
 const LIMITS = [
-  "producer_byte_rate",
-  "consumer_byte_rate",
-  "request_percentage",
-  "controller_mutation_rate",
-  "connection_creation_rate",
+  { name: "producer_byte_rate", label: "Produce, per second", hint: "Such as 10MB.", parse: parseSize },
+  { name: "consumer_byte_rate", label: "Fetch, per second", hint: "Each node applies the limit separately.", parse: parseSize },
+  { name: "request_percentage", label: "Time, in percent of a thread", hint: "Such as 50.", parse: parseLimit },
+  {
+    name: "controller_mutation_rate",
+    label: "Partitions, per second",
+    hint: "Counts created and deleted partitions.",
+    parse: parseLimit,
+  },
+  {
+    name: "connection_creation_rate",
+    label: "New connections, per second",
+    hint: "This is the only quota that applies to an address.",
+    parse: parseLimit,
+  },
 ] as const;
 
 function otherLimits({
@@ -32,8 +42,7 @@ function otherLimits({
   return limits.filter(Boolean).join(", ") || "none";
 }
 
-function parseLimit(given: string): number | null {
-  if (!given.trim()) return null;
+function parseLimit(given: string): number {
   const limit = Number(given.replace(/%\s*$/, ""));
   if (!Number.isFinite(limit)) throw new Error(`${given} is not a number such as 2.5`);
   return limit;
@@ -90,27 +99,29 @@ export function Quotas(): JSX.Element {
   );
 }
 
+/** Sends only the limits that the user has edited, so the others keep their current values. */
 function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void }): JSX.Element {
+  const initial = (name: (typeof LIMITS)[number]["name"]): string => String(quota?.[name] ?? "");
   const prepare = (field: (name: string) => string): Change => {
-    const name = (given: string): string | null => (given === "*" ? "" : given || null);
-    const rate = (given: string): number | null => (given.trim() ? parseSize(given) : null);
-    const body: Quota = {
-      ...(quota ?? { user: name(field("user").trim()), client_id: name(field("client")), ip: name(field("ip").trim()) }),
-      producer_byte_rate: rate(field("produce")),
-      consumer_byte_rate: rate(field("fetch")),
-      request_percentage: parseLimit(field("time")),
-      controller_mutation_rate: parseLimit(field("partitions")),
-      connection_creation_rate: parseLimit(field("connections")),
-    };
+    const nameOf = (given: string): string | null => (given === "*" ? "" : given || null);
+    const body: Quota = quota
+      ? { user: quota.user, client_id: quota.client_id, ip: quota.ip }
+      : { user: nameOf(field("user").trim()), client_id: nameOf(field("client")), ip: nameOf(field("ip").trim()) };
+    const edited = LIMITS.filter(({ name }) => field(name).trim() !== initial(name));
+    if (edited.length === 0) throw new Error(quota ? "No limit was changed." : "Enter at least one limit.");
+    for (const { name, parse } of edited) body[name] = field(name).trim() ? parse(field(name)) : null;
     const isMade = async (): Promise<boolean> => {
-      const { quotas } = await read<QuotaList>("quotas", { query: { filter: body.user || body.client_id || body.ip } });
-      const found = quotas.find((it) => quotaKey(it) === quotaKey(body));
-      return LIMITS.every((limit) => (found?.[limit] ?? null) === body[limit]);
+      const find = ({ quotas }: QuotaList): Quota | undefined => quotas.find((it) => quotaKey(it) === quotaKey(body));
+      const found = await findInList("quotas", body.user || body.client_id || body.ip, find);
+      return edited.every(({ name }) => (found?.[name] ?? null) === body[name]);
     };
-    return { send: () => change("PUT", "quotas", { body }), isMade, done: () => "The quota is saved." };
+    return { send: () => change("PATCH", "quotas", { body }), isMade, done: () => "The quota is saved." };
   };
   return (
     <ChangeDialog title="Quota" submit="Save" prepare={prepare} onClose={onClose}>
+      <p class="dim">
+        {quota ? "Clear a field to remove its limit." : "An empty field keeps the current limit, if there is one."}
+      </p>
       <div class="halves">
         {!quota && (
           <>
@@ -122,26 +133,16 @@ function QuotaDialog({ quota, onClose }: { quota?: Quota; onClose: () => void })
             </Field>
           </>
         )}
-        <Field label="Produce, per second" hint="Such as 10MB. Empty for no limit.">
-          <input name="produce" defaultValue={String(quota?.producer_byte_rate ?? "")} />
-        </Field>
-        <Field label="Fetch, per second" hint="Each node applies the limit separately.">
-          <input name="fetch" defaultValue={String(quota?.consumer_byte_rate ?? "")} />
-        </Field>
-        <Field label="Time, in percent of a thread" hint="Such as 50.">
-          <input name="time" defaultValue={String(quota?.request_percentage ?? "")} />
-        </Field>
-        <Field label="Partitions, per second" hint="Counts created and deleted partitions.">
-          <input name="partitions" defaultValue={String(quota?.controller_mutation_rate ?? "")} />
-        </Field>
+        {LIMITS.map(({ name, label, hint }) => (
+          <Field key={name} label={label} hint={hint}>
+            <input name={name} defaultValue={initial(name)} />
+          </Field>
+        ))}
         {!quota && (
           <Field label="Or an IP address" hint="* for each address without a quota.">
             <input name="ip" />
           </Field>
         )}
-        <Field label="New connections, per second" hint="This is the only quota that applies to an address.">
-          <input name="connections" defaultValue={String(quota?.connection_creation_rate ?? "")} />
-        </Field>
       </div>
     </ChangeDialog>
   );

@@ -1,16 +1,16 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { change, read } from "../../api/client";
+import { change } from "../../api/client";
 import type { UserList } from "../../api/types";
 import { address, dlog, session, useView } from "../../frame/state";
 import { blockedBy, type Change, ChangeDialog, Field } from "../../parts/dialog";
 import { Action, Warning } from "../../parts/layout";
-import { List, useList } from "../../parts/list";
+import { findInList, List, useList } from "../../parts/list";
 import { type Column, Table } from "../../parts/table";
 import { Name } from "../../parts/values";
 
 async function exists(user: string): Promise<boolean> {
-  return (await read<UserList>("users", { query: { filter: user } })).users.includes(user);
+  return (await findInList("users", user, ({ users }: UserList) => users.find((it) => it === user))) !== undefined;
 }
 
 export function Users(): JSX.Element {

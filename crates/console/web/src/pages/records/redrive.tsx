@@ -12,7 +12,7 @@ const PLAN_TIMEOUT_MS = 30_000;
 /** The topics that the report of a success lists. */
 const MAX_LISTED_TOPICS = 5;
 
-type Options = Omit<RedriveRequest, "dead_letters">;
+export type Options = Omit<RedriveRequest, "dead_letters">;
 
 export interface Plan {
   report: RedriveReport;
@@ -28,13 +28,17 @@ function readPlan(topic: string, body: RedriveRequest, signal?: AbortSignal): Pr
   return read(topicPath(topic, "/redrive/plan"), { body, signal, timeoutMs: PLAN_TIMEOUT_MS });
 }
 
+export function planWith(topic: string, records: ShownRecord[], options: Options, stop: AbortSignal): Promise<RedriveReport> {
+  return readPlan(topic, requestOf(records, options), stop);
+}
+
 export async function planRedrive(topic: string, records: ShownRecord[], stop: AbortSignal): Promise<Plan> {
   try {
-    return { report: await readPlan(topic, requestOf(records, {}), stop) };
+    return { report: await planWith(topic, records, {}, stop) };
   } catch (error) {
     const historyFailure = Failure.of(error);
     if (historyFailure.isTemporary) throw error;
-    return { report: await readPlan(topic, requestOf(records, { ignores_history: true }), stop), historyFailure };
+    return { report: await planWith(topic, records, { ignores_history: true }, stop), historyFailure };
   }
 }
 

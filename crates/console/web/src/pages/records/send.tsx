@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { usePlan } from "../../api/plan";
 import { useOnce } from "../../api/poll";
 import type { ShownRecord } from "../../api/types";
 import { counted } from "../../lib/format";
@@ -9,7 +10,7 @@ import { type Change, ChangeDialog, Dialog, Field } from "../../parts/dialog";
 import { Failed, Pick, Warning } from "../../parts/layout";
 import { type Copy, copyId, MAX_RECORDS, type Progress, sendCopies } from "./copies";
 import { hashOf, KeyHashOptions, withWarning, written } from "./produce";
-import { type Plan, PlanSummary, planRedrive, redrive } from "./redrive";
+import { type Options, type Plan, PlanSummary, planRedrive, planWith, redrive } from "./redrive";
 
 const WAYS = [
   ["back", "Back to the source"],
@@ -28,6 +29,11 @@ function copiesOf(records: ShownRecord[], target: string, placement: string): Co
   return records
     .toSorted((one, other) => one.partition - other.partition || Number(BigInt(one.offset) - BigInt(other.offset)))
     .map((record) => ({ record, target, partition: placement === "same" ? record.partition : undefined }));
+}
+
+function optionsOf(placement: string, ignoresHistory: boolean): Options {
+  const partitioner = placement === "key" ? "murmur2" : hashOf(placement);
+  return { partitioner, keeps_partition: placement === "same", ignores_history: ignoresHistory };
 }
 
 function report(copies: Copy[], target: string, { sent, warning }: Progress): string {
@@ -67,6 +73,13 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
   const hasSources = plan !== undefined && plan.report.without_source < records.length;
   const [way, setWay] = useState<"back" | "topic">(hasSources ? "back" : "topic");
   const [ignoresHistory, setIgnoresHistory] = useState(false);
+  const [backPlacement, setBackPlacement] = useState("source");
+  // Other options need their own plan. Without a readable history, only a plan that ignores it can be made.
+  const isFirstPlan = backPlacement === "source" && (!ignoresHistory || Boolean(plan?.historyFailure));
+  const planned = optionsOf(backPlacement, ignoresHistory || Boolean(plan?.historyFailure));
+  const other = usePlan(async (stop) => (isFirstPlan ? undefined : planWith(topic, records, planned, stop)), [planned]);
+  const backReport = isFirstPlan ? plan?.report : other.plan;
+  const canSendBack = Boolean(backReport?.sent.length) && (ignoresHistory || !plan?.historyFailure);
   // The form shows the progress after each attempt.
   const [sentCount, setSentCount] = useState(0);
   const finish = (targets: string[]): void => {
@@ -75,10 +88,10 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
   };
   const prepare = (given: (name: string) => string): Change => {
     const placement = given("partition");
-    if (way === "back" && plan) {
-      const partitioner = placement === "key" ? "murmur2" : hashOf(placement);
-      const options = { partitioner, keeps_partition: placement === "same", ignores_history: ignoresHistory };
-      return redrive(topic, records, options, () => finish(plan.report.sent.map((it) => it.topic)));
+    if (way === "back" && backReport) {
+      return redrive(topic, records, optionsOf(backPlacement, ignoresHistory), () =>
+        finish(backReport.sent.map((it) => it.topic)),
+      );
     }
     const target = given("topic").trim();
     const copies = copiesOf(records, target, placement);
@@ -92,7 +105,7 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
     };
   };
   return (
-    <ChangeDialog title={title} submit="Send" prepare={prepare} onClose={onClose}>
+    <ChangeDialog title={title} submit="Send" isBlocked={way === "back" && !canSendBack} prepare={prepare} onClose={onClose}>
       {hasSources && (
         <div class="row">
           <Pick label="Target" options={WAYS} value={way} onPick={setWay} />
@@ -100,7 +113,11 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
       )}
       {way === "back" && plan ? (
         <>
-          <PlanSummary {...plan} />
+          <Failed action="Cannot compute the plan" failure={other.failure} />
+          {backReport && <PlanSummary report={backReport} historyFailure={plan.historyFailure} />}
+          {ignoresHistory && plan.report.already_sent > 0 && (
+            <Warning>This duplicates {counted(plan.report.already_sent, "record")} that an earlier redrive has sent.</Warning>
+          )}
           <label class="row">
             <input type="checkbox" checked={ignoresHistory} onChange={() => setIgnoresHistory(!ignoresHistory)} />
             Ignore the history, and also send dead letters that were already sent
@@ -112,7 +129,12 @@ function SendForm({ topic, records, title, plan, progress, onDone, onClose }: Fo
         </Field>
       )}
       <Field label="Partition">
-        <select key={way} name="partition">
+        <select
+          key={way}
+          name="partition"
+          value={way === "back" ? backPlacement : undefined}
+          onChange={(event) => way === "back" && setBackPlacement(event.currentTarget.value)}
+        >
           {way === "back" && <option value="source">The original one, if a header specifies it</option>}
           <KeyHashOptions />
           <option value="same">The same number as here</option>
