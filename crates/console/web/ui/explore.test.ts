@@ -2,7 +2,7 @@
 
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Density } from "../src/api/types";
+import type { Density, RecordAnswer, RecordQuery, TopicDetails } from "../src/api/types";
 import { totals } from "../src/pages/timeline/buckets";
 import { button, check, go, open, PHONE, rows, shows } from "./browser";
 import { api, Cluster, IS_FULL } from "./cluster";
@@ -141,7 +141,7 @@ test("a peak is selected, and exactly its records are read", async () => {
   expect(estimate).toBe(count);
   expect((await cluster.shell(await page.locator(".command code").innerText())).trim().split("\n")).toHaveLength(count);
   await page.getByRole("link", { name: "Read them" }).click();
-  await shows(page, `of ${count.toLocaleString("en")} offsets are read`);
+  await shows(page, `of ${times.filter((ms) => ms >= from).length.toLocaleString("en")} offsets are read`);
   await shows(rows(page, "Records").first(), `click ${times.findIndex((ms) => ms >= from)}`);
   await page.getByRole("img", { name: /Records by time/ }).waitFor();
 });
@@ -168,14 +168,14 @@ test("timestamps from 1970 and from next year, and compacted topics, are labelle
       Array.from({ length: count ?? 0 }, (_, at) => ({ key: `${timestamp_ms} ${at}`, value: "v", timestamp_ms })),
     );
   const page = await open(url("#/topics/odd/timeline?span=5m"), PHONE);
-  await shows(page, /About 5 offsets are not shown.*about 10 offsets.*About 3 are older\. Compaction removes records/s);
+  await shows(page, /not shown: about 1 offset\..*about 14 offsets.*About 3 are older\. Compaction removes records/s);
   await check(page, "phone-timeline");
   await go(page, "#/topics/orders/timeline");
   await shows(page.locator(".readers"), "billing");
   expect((await page.locator(".readers .name").boundingBox())?.width).toBeGreaterThan(30);
   await go(page, "#/topics/odd/timeline?span=5m");
   await button(page, "All").tap();
-  await shows(page, /1970-01-01.*about 13 offsets/s);
+  await shows(page, /1970-01-01.*about 17 offsets/s);
 });
 
 test.runIf(IS_FULL)("the timeline of 1,000 partitions draws the visible ones", { timeout: 400_000 }, async () => {
@@ -213,4 +213,30 @@ test.runIf(IS_FULL)("240 buckets of 200,000 records in 12 partitions are counted
   console.log(`2,892 lookups: ${ms.toFixed(0)} ms; the worst bucket is off by ${(error * 100).toFixed(2)}%`);
   expect(counts.reduce((sum, count) => sum + count)).toBe(200_000);
   expect(error).toBeLessThan(0.01);
+});
+
+test("a key is followed completely while a leader is killed, with and without the index", async () => {
+  const records = Array.from({ length: 1800 }, (_, at) => ({ key: at % 2 ? "t-1" : "other", value: "v", partition: at % 3 }));
+  for (const [topic, isIndexed] of [
+    ["indexed", true],
+    ["scanned", false],
+  ] as const) {
+    await cluster.run(["topic", "create", topic, "--partitions", "3", "--config", `dlog.key.index=${isIndexed}`]);
+    await cluster.produce(topic, records);
+  }
+  const { partitions } = await api<TopicDetails>(cluster.node(1), "topics/indexed");
+  const leader = cluster.node(partitions.find((it) => it.leader !== 1)?.leader ?? 0);
+  const usesIndex = new Set<boolean | undefined>();
+  // Small responses leave most records for after the failure. A hex key uses the index even beside a registry.
+  const page = await open(url("#/follow?key=742d31&hex=true&topics=indexed,scanned"), {}, (empty) =>
+    empty.route(/records\/query$/, async (route) => {
+      const query: RecordQuery = route.request().postDataJSON();
+      if (query.cursor) await leader.kill();
+      const response = await route.fetch({ postData: { ...query, limit: 100 } });
+      usesIndex.add(((await response.json()) as Partial<RecordAnswer>).key_index?.is_enabled);
+      await route.fulfill({ response });
+    }),
+  );
+  await shows(page.locator("h1"), "742d31 has 1,800 records in 2 topics.");
+  expect([leader.process?.signalCode, usesIndex.has(true), usesIndex.has(false)]).toEqual(["SIGKILL", true, true]);
 });

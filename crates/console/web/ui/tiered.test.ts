@@ -3,8 +3,9 @@
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import type { Density } from "../src/api/types";
 import { button, check, go, open, PHONE, rows, shows } from "./browser";
-import { Cluster } from "./cluster";
+import { api, Cluster } from "./cluster";
 
 const cluster = new Cluster();
 const store = join(cluster.folder, "store");
@@ -27,6 +28,24 @@ afterAll(() => cluster.stop());
 function remove(pattern: RegExp): void {
   for (const name of readdirSync(store, { recursive: true, encoding: "utf8" })) if (pattern.test(name)) rmSync(join(store, name));
 }
+
+test("a key is found among offloaded and local records, with and without the index", async () => {
+  const tiered = ["remote.storage.enable=true", "local.retention.ms=1", "dlog.key.index=true"];
+  await cluster.run(["topic", "create", "parcels", ...tiered.flatMap((it) => ["--config", it])]);
+  const write = () => cluster.run(["produce", "parcels", "-k", ":"], "p-1:moved\nother:v\n".repeat(60));
+  await write();
+  const offloaded = async () => (await api<Density>(cluster.node(1), "topics/parcels/density")).partitions[0]?.offloaded;
+  await expect.poll(offloaded).toBe("120");
+  await cluster.run(["topic", "alter", "parcels", "--config", "local.retention.ms=1h"]);
+  await write();
+  for (const scan of ["", "&scan=true"]) {
+    const page = await open(`${cluster.node(1).url}#/follow?key=p-1&topics=parcels${scan}`);
+    await shows(page.locator("h1"), "p-1 has 120 records in 1 topic.");
+  }
+  const page = await open(`${cluster.node(1).url}#/topics/parcels/timeline`);
+  await shows(page, /about 240 offsets.*120 offsets of the topic are in object storage/s);
+  await cluster.run(["topic", "delete", "parcels"]);
+});
 
 test("the sizes of a tiered topic, the effect of a retention, and its problems are shown", async () => {
   const page = await open(`${cluster.node(1).url}#/topics/orders/partitions`);
