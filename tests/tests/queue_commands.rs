@@ -21,6 +21,12 @@ fn with_jobs() -> (TempDir, Server, Cli) {
     (folder, server, cli)
 }
 
+/// Makes `workers` deliver a released record again immediately.
+fn disable_backoff(cli: &Cli) {
+    let configure = "group config workers --set dlog.share.retry.backoff.ms=0";
+    cli.run(&words(configure)).unwrap();
+}
+
 fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
@@ -40,6 +46,7 @@ fn error_of(cli: &Cli, command: &str) -> String {
 #[test]
 fn a_member_uses_only_the_delivery_attempts_of_the_records_that_it_prints() {
     let (_folder, _server, cli) = with_jobs();
+    disable_backoff(&cli);
     assert_eq!(work(&cli, "--from beginning -n 2"), "0/1,1/1,");
     assert_eq!(work(&cli, "-n 2 --acknowledge release"), "2/1,3/1,");
     assert_eq!(work(&cli, "-n 1 --acknowledge reject"), "2/2,");
@@ -164,6 +171,7 @@ fn a_command_gets_the_record_as_data_and_a_missing_one_stops_the_worker() {
     let record = b"$(exit 1)';:`exit 1`\n";
     cli.run_with(&words("produce jobs -k : -H a=b"), record)
         .unwrap();
+    disable_backoff(&cli);
     // Only the last command uses up an attempt.
     for missing in [
         "./missing",
@@ -222,5 +230,76 @@ fn a_worker_renews_its_locks_and_finishes_its_jobs_after_sigterm() {
     assert_eq!(
         (notes.count(), lag(&cli), exists("2")),
         (0, json!(1), false)
+    );
+}
+
+#[test]
+fn a_worker_whose_output_is_closed_stops_and_leaves_the_jobs() {
+    let (directory, _server, cli) = with_jobs();
+    disable_backoff(&cli);
+    let command = "cat; echo; for _ in $(seq 1200); do [ -e closed ] && exit; sleep 0.05; done";
+    let mut worker = exec(&cli, command, "-n 20");
+    worker.current_dir(directory.path());
+    let worker = worker.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut worker = worker.spawn().unwrap();
+    let mut lines = BufReader::new(worker.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "0");
+    drop(lines);
+    std::fs::write(directory.path().join("closed"), "").unwrap();
+    let output = worker.wait_with_output().unwrap();
+    let error = str::from_utf8(&output.stderr).unwrap();
+    assert!(error.contains("standard output is closed"), "{error}");
+    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(work(&cli, "-n 2"), "1/1,2/1,");
+}
+
+#[test]
+fn a_worker_whose_jobs_keep_failing_pauses_until_one_succeeds() {
+    let (directory, _server, cli) = with_jobs();
+    disable_backoff(&cli);
+    // Without a backoff, the first job uses its five attempts before the second one shows that the worker is broken.
+    let mut worker = exec(&cli, "sh ./job.sh || exit 2", "-n 16");
+    worker.current_dir(directory.path());
+    let worker = worker.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut worker = worker.spawn().unwrap();
+    let notes = BufReader::new(worker.stderr.take().unwrap()).lines();
+    let mut pauses = notes.map(Result::unwrap).filter(|it| it.contains("paus"));
+    let first = pauses.next().unwrap();
+    let expected = "pausing for 0.5 s, because the last 6 attempts failed (latest exit status: 2)";
+    assert!(first.contains(expected), "{first}");
+    let second = pauses.next().unwrap();
+    assert!(second.contains("pausing for 1 s"), "{second}");
+    std::fs::write(directory.path().join("job.sh"), "cat").unwrap();
+    let last = pauses.last().unwrap();
+    assert!(last.contains("continuing without pauses"), "{last}");
+    let output = worker.wait_with_output().unwrap();
+    assert!(output.stdout.starts_with(b"12345"), "{output:?}");
+}
+
+#[test]
+fn one_failing_job_reaches_its_delivery_limit_without_a_pause() {
+    let (_directory, _server, cli) = with_jobs();
+    disable_backoff(&cli);
+    let output = exec(&cli, "[ $(cat) != 4 ]", "-n 14").output().unwrap();
+    let notes = str::from_utf8(&output.stderr).unwrap();
+    assert!(notes.contains("attempt 5 of offset 4"), "{notes}");
+    assert!(!notes.contains("pausing"), "{notes}");
+    wait_for("an empty queue", || (lag(&cli) == 0).then_some(())).unwrap();
+}
+
+#[test]
+fn a_background_process_keeps_its_standard_error_after_the_worker_exits() {
+    let (directory, _server, cli) = with_jobs();
+    let command = "(for _ in $(seq 1200); do [ -e exited ] && break; sleep 0.05; done; echo late >&2; echo alive) &";
+    let mut worker = exec(&cli, command, "-n 1");
+    worker.current_dir(directory.path());
+    let worker = worker.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut worker = worker.spawn().unwrap();
+    assert!(worker.wait().unwrap().success());
+    std::fs::write(directory.path().join("exited"), "").unwrap();
+    let output = worker.wait_with_output().unwrap();
+    assert_eq!(
+        (&output.stdout[..], &output.stderr[..]),
+        (&b"alive\n"[..], &b"late\n"[..])
     );
 }

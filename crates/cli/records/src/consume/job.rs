@@ -76,12 +76,19 @@ pub(super) async fn check_executable(shell_command: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a job. An error means that no further job can run either.
+/// A job that was released for a retry.
+pub(super) struct Failure {
+    /// Identifies the record.
+    pub(super) job: String,
+    pub(super) status: ExitStatus,
+}
+
+/// Runs a job. Returns `None` if the command accepted or rejected it. An error means that no further job can run either.
 pub(super) async fn run(
     command: Arc<JobCommand>,
     delivery: Delivery,
     lock: RecordLock,
-) -> Result<()> {
+) -> Result<Option<Failure>> {
     let name = format!(
         "offset {} of {}-{}",
         delivery.record.offset, delivery.topic, delivery.partition
@@ -91,10 +98,10 @@ pub(super) async fn run(
         never = keep_locked(&lock, &name) => match never {},
     };
     let (outcome, reason, result) = match ended.context("cannot run the --exec command") {
-        Ok((status, _)) if status.success() => (Acknowledgement::Accept, None, Ok(())),
+        Ok((status, _)) if status.success() => (Acknowledgement::Accept, None, Ok(None)),
         Ok((status, last_line)) if status.code() == Some(REJECT_CODE) => {
             connection::note(&format!("rejected {name} ({status})"));
-            (Acknowledgement::Reject, last_line, Ok(()))
+            (Acknowledgement::Reject, last_line, Ok(None))
         }
         Ok((status, _))
             if status
@@ -109,7 +116,12 @@ pub(super) async fn run(
         Ok((status, _)) => {
             let attempt = delivery.delivery_count;
             connection::note(&format!("attempt {attempt} of {name} failed ({status})"));
-            (Acknowledgement::Release, None, Ok(()))
+            let job = name.clone();
+            (
+                Acknowledgement::Release,
+                None,
+                Ok(Some(Failure { job, status })),
+            )
         }
         Err(error) => (Acknowledgement::Release, None, Err(error)),
     };
@@ -171,11 +183,11 @@ async fn execute(
     let input = input(delivery.record.value.as_deref().unwrap_or_default())?;
     let mut child = shell.stdin(input).stderr(Stdio::piped()).spawn()?;
     let mut processes = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
-    let stderr = child.stderr.take();
+    let mut stderr = child.stderr.take();
     let mut last_line = LastLine::default();
+    let mut is_copied = false;
     let status = {
-        let mut is_copied = false;
-        let mut copying = pin!(copy_stderr(stderr, &mut last_line));
+        let mut copying = pin!(copy_stderr(stderr.as_mut(), &mut last_line));
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status?,
@@ -184,10 +196,15 @@ async fn execute(
         };
         processes.0 = None;
         if !is_copied {
-            let _ = tokio::time::timeout(STDERR_TIMEOUT, copying).await;
+            is_copied = tokio::time::timeout(STDERR_TIMEOUT, copying).await.is_ok();
         }
         status
     };
+    if !is_copied && let Some(Err(error)) = stderr.map(relay_stderr) {
+        connection::note(&format!(
+            "the background processes of {name} lose their standard error, because cat cannot be started: {error}"
+        ));
+    }
     Ok((status, last_line.text()))
 }
 
@@ -226,8 +243,8 @@ fn variables(group: &str, delivery: &Delivery) -> [(&'static str, Option<Vec<u8>
 }
 
 /// Copies the command's standard error to that of the worker.
-async fn copy_stderr(stderr: Option<ChildStderr>, last_line: &mut LastLine) {
-    let Some(mut stderr) = stderr else { return };
+async fn copy_stderr(stderr: Option<&mut ChildStderr>, last_line: &mut LastLine) {
+    let Some(stderr) = stderr else { return };
     let (mut buffer, mut out) = (vec![0; 8 << 10], tokio::io::stderr());
     while let Ok(length @ 1..) = stderr.read(&mut buffer).await {
         last_line.push(&buffer[..length]);
@@ -235,6 +252,15 @@ async fn copy_stderr(stderr: Option<ChildStderr>, last_line: &mut LastLine) {
         let _ = out.write_all(&buffer[..length]).await;
         let _ = out.flush().await;
     }
+}
+
+/// Keeps copying the standard error of a job's background processes, which would die of SIGPIPE if the pipe were closed. They may
+/// outlive the worker, so a separate process does it. That process exits after the last of them.
+fn relay_stderr(stderr: ChildStderr) -> io::Result<()> {
+    let pipe: Stdio = stderr.try_into()?;
+    let mut relay = Command::new("cat");
+    relay.stdin(pipe).stdout(io::stderr()).process_group(0);
+    relay.spawn().map(drop)
 }
 
 /// The beginning of the last line that is not blank.
