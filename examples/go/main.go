@@ -35,6 +35,8 @@ const (
 	bytesPerMessage = 1 << 20
 	// Messages that may wait for their acknowledgement.
 	window = 50
+	// A larger record arrives without its content, and is reported on standard error.
+	maxMessageBytes = 4 << 20
 )
 
 func main() {
@@ -86,6 +88,7 @@ func access(user, passwordFile, ca string) ([]grpc.DialOption, error) {
 	}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)),
 		// Notices a node that has fallen silent.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	}
@@ -256,10 +259,11 @@ func (r *reader) consume(ctx context.Context, conn *grpc.ClientConn) error {
 		return err
 	}
 	start := &dlog.SubscribeStart{
-		Topics:   []string{r.topic},
-		Group:    r.group,
-		MemberId: r.member,
-		From:     &dlog.Position{At: &dlog.Position_Edge{Edge: dlog.Edge_EDGE_BEGINNING}},
+		Topics:          []string{r.topic},
+		Group:           r.group,
+		MemberId:        r.member,
+		From:            &dlog.Position{At: &dlog.Position_Edge{Edge: dlog.Edge_EDGE_BEGINNING}},
+		MaxMessageBytes: maxMessageBytes,
 	}
 	_ = stream.Send(&dlog.SubscribeRequest{Request: &dlog.SubscribeRequest_Start{Start: start}})
 	for {
@@ -271,6 +275,11 @@ func (r *reader) consume(ctx context.Context, conn *grpc.ClientConn) error {
 		case *dlog.SubscribeResponse_Records:
 			records := answer.Records
 			for _, record := range records.Records {
+				if oversized := record.Oversized; oversized != nil {
+					fmt.Fprintf(os.Stderr, "skipped %d/%d: it needs a message limit of %d bytes\n",
+						records.Partition, record.Offset, oversized.RequiredMessageBytes)
+					continue
+				}
 				fmt.Printf("%d\t%d\t%s\n", records.Partition, record.Offset, record.Value)
 			}
 			r.printed += len(records.Records)

@@ -12,7 +12,7 @@ import grpc from "@grpc/grpc-js";
 import protoLoader from "@grpc/proto-loader";
 
 /**
- * @typedef {{ offset: string, key?: Buffer, value?: Buffer }} JobRecord
+ * @typedef {{ offset: string, key?: Buffer, value?: Buffer, oversized: { requiredMessageBytes: string } | null }} JobRecord
  * @typedef {{ id: string, topic: string, partition: number, record: JobRecord, deliveryCount: number, lockDurationMs: number }} Job
  * @typedef {{ job?: Job, result?: { error: { message: string } | null }, stopped?: object }} Response
  * @typedef {grpc.ClientDuplexStream<object, Response>} Call
@@ -26,8 +26,14 @@ const definitions = protoLoader.loadSync("distributedlog/v1/queue.proto", {
 const service = /** @type {protoLoader.ServiceDefinition} */ (definitions["distributedlog.v1.QueueService"]);
 const QueueService = grpc.makeGenericClientConstructor(service, "QueueService");
 
-// Detects a node that has stopped responding.
-const OPTIONS = { "grpc.keepalive_time_ms": 5000, "grpc.keepalive_timeout_ms": 5000 };
+// A larger job arrives without its content, and is rejected.
+const MAX_MESSAGE_BYTES = 4 << 20;
+const OPTIONS = {
+  // Detects a node that has stopped responding.
+  "grpc.keepalive_time_ms": 5000,
+  "grpc.keepalive_timeout_ms": 5000,
+  "grpc.max_receive_message_length": MAX_MESSAGE_BYTES,
+};
 const RETRIABLE = [grpc.status.UNAVAILABLE, grpc.status.CANCELLED];
 
 /** A retry cannot help, so the job becomes a dead letter. */
@@ -54,6 +60,8 @@ async function runJob(call, job) {
   const jobId = job.id;
   const extending = setInterval(() => call.write({ extend: { jobId } }), job.lockDurationMs / 3);
   try {
+    const { oversized } = job.record;
+    if (oversized) throw new InvalidJob(`the job needs a message limit of ${oversized.requiredMessageBytes} bytes`);
     await processJob(job);
     call.write({ accept: { jobId } });
   } catch (error) {
@@ -114,7 +122,7 @@ const { values, positionals: topics } = parseArgs({
 });
 const stopping = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.abort());
-const start = { topics, group: values.group, maxJobs: Number(values.parallel) };
+const start = { topics, group: values.group, maxJobs: Number(values.parallel), maxMessageBytes: MAX_MESSAGE_BYTES };
 const nodes = values.nodes.split(",");
 for (let attempt = 0; !stopping.signal.aborted; attempt++) {
   const node = nodes[attempt % nodes.length];

@@ -37,8 +37,16 @@ Requests = queue.SimpleQueue[Message]
 LINES = 100
 BYTES = 1 << 20
 WINDOW = 50
-# Notices a node that has fallen silent.
-OPTIONS = [("grpc.keepalive_time_ms", 5000), ("grpc.keepalive_timeout_ms", 5000)]
+# A larger record arrives without its content, and is reported on standard error.
+MAX_MESSAGE_BYTES = 4 << 20
+OPTIONS = [
+    # Detects a node that has stopped responding. A keepalive ping fails only after the ping timeout, by default one minute.
+    ("grpc.keepalive_time_ms", 5000),
+    ("grpc.keepalive_timeout_ms", 5000),
+    ("grpc.http2.ping_timeout_ms", 5000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
+]
 # The same call may succeed on another node.
 PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
@@ -150,7 +158,9 @@ def consume(cluster: Cluster, topic: str, group: str, count: int) -> None:
     beginning = common.Position(edge=common.EDGE_BEGINNING)
     for node in itertools.cycle(cluster.nodes):
         requests = Requests()
-        start = consumer.SubscribeStart(topics=[topic], group=group, member_id=member, **{"from": beginning})
+        start = consumer.SubscribeStart(
+            topics=[topic], group=group, member_id=member, max_message_bytes=MAX_MESSAGE_BYTES, **{"from": beginning}
+        )
         requests.put(consumer.SubscribeRequest(start=start))
         try:
             with cluster.connect(node) as channel:
@@ -159,6 +169,10 @@ def consume(cluster: Cluster, topic: str, group: str, count: int) -> None:
                     if answer.HasField("records"):
                         records = answer.records
                         for record in records.records:
+                            if record.HasField("oversized"):
+                                needed = f"a message limit of {record.oversized.required_message_bytes} bytes"
+                                print(f"skipped {records.partition}/{record.offset}: it needs {needed}", file=sys.stderr)
+                                continue
                             place = f"{records.partition}\t{record.offset}\t".encode()
                             sys.stdout.buffer.write(place + record.value + b"\n")
                         # What is committed must be out: nobody prints it again.

@@ -25,8 +25,16 @@ queue, queue_service = grpc.protos_and_services("distributedlog/v1/queue.proto")
 # The message classes exist only at run time.
 Message = Any
 
-# Detects a node that has stopped responding.
-OPTIONS = [("grpc.keepalive_time_ms", 5000), ("grpc.keepalive_timeout_ms", 5000)]
+# A larger job arrives without its content, and is rejected.
+MAX_MESSAGE_BYTES = 4 << 20
+OPTIONS = [
+    # Detects a node that has stopped responding. A keepalive ping fails only after the ping timeout, by default one minute.
+    ("grpc.keepalive_time_ms", 5000),
+    ("grpc.keepalive_timeout_ms", 5000),
+    ("grpc.http2.ping_timeout_ms", 5000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
+]
 RETRIABLE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
 
@@ -54,6 +62,10 @@ class Stream:
         self.requests.put_nowait(queue.ReceiveRequest(**request))
 
     async def run_job(self, job: Message) -> None:
+        if job.record.HasField("oversized"):
+            reason = f"the job needs a message limit of {job.record.oversized.required_message_bytes} bytes"
+            self.send(reject=queue.RejectJob(job_id=job.id, reason=reason))
+            return
         work = asyncio.ensure_future(asyncio.to_thread(process, job))
         while not (await asyncio.wait([work], timeout=job.lock_duration_ms / 3000))[0]:
             self.send(extend=queue.ExtendLock(job_id=job.id))
@@ -109,7 +121,9 @@ async def main() -> None:
     loop.set_default_executor(ThreadPoolExecutor(max(arguments.parallel, 1)))
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stopping.set)
-    start = queue.ReceiveStart(topics=[arguments.topic], group=arguments.group, max_jobs=arguments.parallel)
+    start = queue.ReceiveStart(
+        topics=[arguments.topic], group=arguments.group, max_jobs=arguments.parallel, max_message_bytes=MAX_MESSAGE_BYTES
+    )
     nodes = itertools.cycle(arguments.nodes.split(","))
     while not stopping.is_set():
         node = next(nodes)

@@ -51,9 +51,8 @@ pub struct ShareConsumerConfig {
     pub max_wait: Duration,
     /// The source of the member id.
     pub random: Random,
-    /// Whether compressed batches are decoded as a stream, within the memory budget of the process. This is for a member inside a
-    /// server. It must not run in a `LocalSet`.
-    pub uses_decoding_budget: bool,
+    /// Whether a poll leaves its records encoded, for [`Deliveries::next_page`]. This is for a member inside a server.
+    pub decodes_in_pages: bool,
 }
 
 impl ShareConsumerConfig {
@@ -65,7 +64,7 @@ impl ShareConsumerConfig {
             max_bytes: 32 << 20,
             max_wait: Duration::from_millis(500),
             random: Random::System,
-            uses_decoding_budget: false,
+            decodes_in_pages: false,
         }
     }
 }

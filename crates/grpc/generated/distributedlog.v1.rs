@@ -752,6 +752,17 @@ pub struct Record {
     /// The record's headers.
     #[prost(message, repeated, tag = "5")]
     pub headers: ::prost::alloc::vec::Vec<Header>,
+    /// Set if the record does not fit into the request's `max_message_bytes`. Its key, value and headers are then omitted,
+    /// and it is not a tombstone.
+    #[prost(message, optional, tag = "6")]
+    pub oversized: ::core::option::Option<OversizedRecord>,
+}
+/// Describes a record that is too large for the client.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OversizedRecord {
+    /// A `max_message_bytes` with which the record can be read.
+    #[prost(int64, tag = "1")]
+    pub required_message_bytes: i64,
 }
 /// Records of one partition, in the order of their offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -787,7 +798,7 @@ pub struct FetchRequest {
     /// Maximum number of records to return; 0 returns as many as fit.
     #[prost(int32, tag = "4")]
     pub max_records: i32,
-    /// Maximum number of bytes to return; 0 returns as many as fit. The first record is returned regardless of its size.
+    /// Maximum number of bytes to return; 0 returns as many as fit. The first record may exceed this limit.
     #[prost(int32, tag = "5")]
     pub max_bytes: i32,
     /// How long to wait for a record when there is none, in ms; at most 30000.
@@ -796,6 +807,10 @@ pub struct FetchRequest {
     /// Controls which transactional records are returned.
     #[prost(enumeration = "IsolationLevel", tag = "7")]
     pub isolation_level: i32,
+    /// The largest message that the client accepts, in bytes; at least 4096. A record that does not fit is reported with
+    /// `Record.oversized`. With 0, it is sent regardless of its size.
+    #[prost(int32, tag = "8")]
+    pub max_message_bytes: i32,
 }
 /// The result of a fetch.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -863,6 +878,10 @@ pub struct SubscribeStart {
     /// partitions immediately. Otherwise the group waits until the old member's session times out.
     #[prost(string, tag = "8")]
     pub member_id: ::prost::alloc::string::String,
+    /// The largest message that the client accepts, in bytes; at least 4096. A record that does not fit is reported with
+    /// `Record.oversized`. With 0, it is sent regardless of its size.
+    #[prost(int32, tag = "9")]
+    pub max_message_bytes: i32,
 }
 /// Flow-control credits, which add to earlier grants. The server sends a record only while both record and byte credits
 /// remain; the last record may exceed the remaining bytes. If the first grant sets only one field, the other stays
@@ -2403,6 +2422,10 @@ pub struct ReceiveStart {
     /// that the worker runs at the same time. At most 1000; 0 means 1.
     #[prost(int32, tag = "3")]
     pub max_jobs: i32,
+    /// The largest message that the client accepts, in bytes; at least 4096. A record that does not fit is reported with
+    /// `Record.oversized`. With 0, it is sent regardless of its size.
+    #[prost(int32, tag = "4")]
+    pub max_message_bytes: i32,
 }
 /// Marks a job as done. The group does not deliver it again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2476,7 +2499,7 @@ pub struct Job {
     /// Partition, from 0.
     #[prost(int32, tag = "3")]
     pub partition: i32,
-    /// The record.
+    /// The record. If it is `oversized`, reject the job, or release it for a worker with a higher limit.
     #[prost(message, optional, tag = "4")]
     pub record: ::core::option::Option<Record>,
     /// The number of this attempt, from 1.
@@ -2836,9 +2859,14 @@ pub struct GetRequest {
     /// The partitions to search; all by default.
     #[prost(int32, repeated, tag = "6")]
     pub partitions: ::prost::alloc::vec::Vec<i32>,
-    /// The `cursor` of the previous response. The other fields, except `max_records`, must stay the same.
+    /// The `cursor` of the previous response. The other fields, except `max_records` and `max_message_bytes`, must stay
+    /// the same.
     #[prost(string, tag = "7")]
     pub cursor: ::prost::alloc::string::String,
+    /// The largest message that the client accepts, in bytes; at least 4096. A record that does not fit is reported with
+    /// `Record.oversized`. With 0, it is sent regardless of its size.
+    #[prost(int32, tag = "8")]
+    pub max_message_bytes: i32,
 }
 /// The result of a lookup, or a page of it. A key has no record if no page has one and `complete` is set.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,6 +4,7 @@
 //! * `server`: the port itself, with health and reflection.
 //! * `producer`, `consumer`, `lookup`, `queue`, `admin`: one module for each service.
 //! * `streams`: the limits and the first message of streams that deliver records.
+//! * `message_limit`: converts records into messages that the client accepts.
 //! * `login`: the check before each call.
 //! * `backend`: Kafka clients through which the services reach the cluster.
 //! * `status`: errors.
@@ -21,6 +22,7 @@ mod consumer;
 mod generate;
 mod login;
 mod lookup;
+mod message_limit;
 mod producer;
 mod queue;
 mod server;

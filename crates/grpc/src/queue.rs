@@ -1,14 +1,14 @@
 //! `QueueService`: each stream is a member of a share group.
 //!
 //! Invariant: the jobs that the client holds, those whose outcome is being stored, and those that open fetches request are together
-//! at most `max_jobs`. So no job waits in this server while another worker is idle.
+//! at most `max_jobs`. So no job waits in this server while another worker is idle. A page of jobs is decoded only after the
+//! previous one is sent, so a stream's memory does not depend on `max_jobs`.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use dlog_client::{
-    Acknowledgement, Client, ClientError, Deliveries, RecordLock, ShareConsumer,
-    ShareConsumerConfig,
+    Acknowledgement, Client, Deliveries, Delivery, RecordLock, ShareConsumer, ShareConsumerConfig,
 };
 use dlog_env::task::boxed;
 use futures_util::future::BoxFuture;
@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::{Backend, Caller};
-use crate::consumer::record_message;
 use crate::login::admitted;
+use crate::message_limit::MessageLimit;
 use crate::status::{About, detail, invalid, status, status_detail, stopping, unreadable};
 use crate::streams::{HEARTBEAT_INTERVAL, MAX_QUEUED_RESPONSES, check_topics, read_start};
 use crate::v1::queue_service_server::QueueService;
@@ -33,6 +33,8 @@ use crate::v1::{Heartbeat, Job, JobResult, ReceiveRequest, ReceiveResponse, Rece
 const MAX_JOBS: usize = 1000;
 /// Size limit of the records in one fetch from a leader, in bytes.
 const MAX_FETCH_BYTES: i32 = 4 << 20;
+/// Jobs are decoded in pages of this size. Each page of a larger batch decompresses it from its start.
+const DECODED_BYTES: usize = 2 << 20;
 /// A silent client gets no more jobs this long before its first lock expires. It exceeds the wait of an open fetch.
 const SILENCE_MARGIN: Duration = Duration::from_secs(1);
 
@@ -95,6 +97,7 @@ async fn serve(
         .filter(|it| *it <= MAX_JOBS);
     let max_jobs =
         max_jobs.ok_or_else(|| invalid(&format!("max_jobs must be between 0 and {MAX_JOBS}")))?;
+    let limit = MessageLimit::new(start.max_message_bytes)?;
     let lease = backend.lease_for_stream(caller).await?;
     for topic in &start.topics {
         // A worker with a mistyped topic would wait forever.
@@ -103,12 +106,13 @@ async fn serve(
     }
     let mut config = ShareConsumerConfig::new(start.group, start.topics);
     config.max_bytes = MAX_FETCH_BYTES;
-    config.uses_decoding_budget = true;
+    config.decodes_in_pages = true;
     let joined = ShareConsumer::join(Client::clone(&lease), config).await;
     let mut worker = Worker {
         member: joined.map_err(|error| status(&error, About::default()))?,
         responses,
         max_jobs: max_jobs.max(1),
+        limit,
         held: HashMap::new(),
         last_job_id: 0,
         results: FuturesUnordered::new(),
@@ -142,6 +146,7 @@ struct Worker<'a> {
     member: ShareConsumer,
     responses: &'a Responses,
     max_jobs: usize,
+    limit: MessageLimit,
     /// The jobs that the client has not ended, by id.
     held: HashMap<i64, RecordLock>,
     last_job_id: i64,
@@ -201,26 +206,31 @@ impl Worker<'_> {
     }
 
     async fn deliver(&mut self, mut deliveries: Deliveries) -> Result<(), Status> {
-        // The records of a damaged batch are released, and finally become dead letters.
-        let mut errors = deliveries.take_errors().into_iter();
-        if let Some(error) = errors.find(|it| !matches!(it, ClientError::Record { .. })) {
-            return Err(status(&error, About::default()));
+        if let Some(error) = deliveries.take_errors().first() {
+            return Err(status(error, About::default()));
         }
-        for (delivery, lock) in self.member.split(deliveries) {
-            self.last_job_id += 1;
-            let job = Job {
-                id: self.last_job_id,
-                topic: delivery.topic.to_string(),
-                partition: delivery.partition,
-                record: Some(record_message(delivery.record)),
-                delivery_count: delivery.delivery_count.into(),
-                lock_duration_ms: i32::try_from(lock.duration().as_millis()).unwrap_or(i32::MAX),
-            };
-            self.unresponsive_at.get_or_insert(silence_limit(&lock));
-            self.held.insert(job.id, lock);
-            self.send(ResponseKind::Job(job)).await?;
+        // The error of a page is a damaged batch. Its records are released, and finally become dead letters.
+        while let Some(page) = deliveries.next_page(DECODED_BYTES) {
+            for (delivery, lock) in self.member.split(page) {
+                self.send_job(delivery, lock).await?;
+            }
         }
         Ok(())
+    }
+
+    async fn send_job(&mut self, delivery: Delivery, lock: RecordLock) -> Result<(), Status> {
+        self.last_job_id += 1;
+        let job = Job {
+            id: self.last_job_id,
+            topic: delivery.topic.to_string(),
+            partition: delivery.partition,
+            record: Some(self.limit.convert(delivery.record)),
+            delivery_count: delivery.delivery_count.into(),
+            lock_duration_ms: i32::try_from(lock.duration().as_millis()).unwrap_or(i32::MAX),
+        };
+        self.unresponsive_at.get_or_insert(silence_limit(&lock));
+        self.held.insert(job.id, lock);
+        self.send(ResponseKind::Job(job)).await
     }
 
     async fn handle(&mut self, request: ReceiveRequest) -> Result<(), Status> {

@@ -8,19 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dlog_broker::{Broker, BrokerState};
-use dlog_client::{Client, ClientConfig, Consumer, ConsumerConfig, Position};
+use dlog_client::{
+    Client, ClientConfig, Consumer, ConsumerConfig, Outgoing, Position, Producer, ProducerConfig,
+};
 use dlog_env::Env;
 use dlog_grpc::v1::admin_service_client::AdminServiceClient;
 use dlog_grpc::v1::consumer_service_client::ConsumerServiceClient;
 use dlog_grpc::v1::producer_service_client::ProducerServiceClient;
-use dlog_grpc::v1::{CreateTopicRequest, OutgoingRecord};
+use dlog_grpc::v1::{CreateTopicRequest, OutgoingRecord, Record};
 use dlog_grpc::{Answer, Backend, GrpcPort, GrpcServer, RecordLimits};
 use dlog_security::act_for::ActFor;
 use dlog_security::http::{HttpLogin, Refusal};
+use dlog_storage::record::Compression;
 use tonic::transport::{Channel, Endpoint};
 
 /// Time limit for every expected event.
 pub const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The default message limit of the client.
+pub const MESSAGE_LIMIT: i32 = 4 << 20;
 
 pub struct Node {
     pub broker: Broker,
@@ -139,6 +145,26 @@ impl Node {
         Client::connect(ClientConfig::new(address)).await.unwrap()
     }
 
+    /// Writes values of these sizes with the key `k`. They are compressed, so they can exceed the topic's size limit.
+    pub async fn write_zeros(&self, topic: &str, sizes: &[usize]) {
+        let config = ProducerConfig {
+            compression: Compression::Zstd,
+            ..ProducerConfig::default()
+        };
+        let producer = Producer::new(self.kafka().await, topic, config);
+        let mut producer = producer.await.unwrap();
+        for &size in sizes {
+            let value = vec![0; size];
+            let record = Outgoing {
+                key: Some(b"k"),
+                value: Some(&value),
+                ..Outgoing::default()
+            };
+            producer.send(record).await.unwrap();
+        }
+        producer.flush().await.unwrap();
+    }
+
     /// The values of each partition, as a Kafka consumer reads them.
     pub async fn read(&self, topic: &str, partition: i32) -> Vec<String> {
         let (client, partitions) = (self.kafka().await, [partition]);
@@ -172,4 +198,10 @@ pub fn keyed(key: &str, value: &str) -> OutgoingRecord {
         key: Some(key.to_owned().into()),
         ..self::value(value)
     }
+}
+
+/// The size of a record's value; `None` if the record is reported as oversized.
+pub fn value_size(record: &Record) -> Option<usize> {
+    assert_eq!(record.oversized.is_some(), record.key.is_none());
+    record.value.as_ref().map(bytes::Bytes::len)
 }

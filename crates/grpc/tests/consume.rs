@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt as _;
 
-use crate::common::{EVENT_TIMEOUT, Node, value};
+use crate::common::{EVENT_TIMEOUT, MESSAGE_LIMIT, Node, value, value_size};
 
 struct Subscription {
     requests: mpsc::Sender<SubscribeRequest>,
@@ -453,4 +453,58 @@ async fn a_member_whose_stream_broke_does_not_expel_its_successor() {
     // A client that never got the id of its successor becomes a new member.
     let mut fourth = Subscription::open(&mut elsewhere, start).await;
     fourth.answer().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_reports_oversized_records_and_continues() {
+    let node = Node::start().await;
+    node.create("t", 1, &[]).await;
+    node.write_zeros("t", &[3000, 3000, 5 << 20, 5000, 1]).await;
+    for (limit, fourth) in [(MESSAGE_LIMIT, Some(5000)), (4096, None)] {
+        let consumer = node.consumer(0).await;
+        let mut consumer = consumer.max_decoding_message_size(limit as usize);
+        let start = SubscribeStart {
+            max_message_bytes: limit,
+            ..beginning("t")
+        };
+        let mut subscription = Subscription::open(&mut consumer, start).await;
+        let mut sizes = Vec::new();
+        while sizes.len() < 5 {
+            sizes.extend(subscription.records().await.records.iter().map(value_size));
+        }
+        assert_eq!(sizes, [Some(3000), Some(3000), None, fourth, Some(1)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_omits_the_content_of_a_record_only_above_a_stated_limit() {
+    let node = Node::start().await;
+    node.create("t", 1, &[]).await;
+    node.write_zeros("t", &[5 << 20]).await;
+    let fetch = async |stated: i32, accepted: i32| {
+        let request = FetchRequest {
+            topic: "t".to_owned(),
+            from: from(Edge::Beginning),
+            max_wait_ms: 30_000,
+            max_message_bytes: stated,
+            ..FetchRequest::default()
+        };
+        let consumer = node.consumer(0).await;
+        let mut consumer = consumer.max_decoding_message_size(accepted as usize);
+        let response = consumer.fetch(request).await.map_err(|it| it.code())?;
+        Ok(response.into_inner().records.unwrap().records.remove(0))
+    };
+    let reported = fetch(MESSAGE_LIMIT, MESSAGE_LIMIT).await.unwrap();
+    let required = reported.oversized.unwrap().required_message_bytes as i32;
+    for (stated, accepted, expected) in [
+        (required, required, Ok(Some(5 << 20))),
+        (required - 1, required, Ok(None)),
+        (0, required, Ok(Some(5 << 20))),
+        (0, MESSAGE_LIMIT, Err(Code::OutOfRange)),
+        (4095, required, Err(Code::InvalidArgument)),
+        (-1, required, Err(Code::InvalidArgument)),
+    ] {
+        let size = fetch(stated, accepted).await.map(|it| value_size(&it));
+        assert_eq!(size, expected, "{stated}");
+    }
 }

@@ -2,7 +2,7 @@ use dlog_grpc::v1::lookup_service_client::LookupServiceClient;
 use dlog_grpc::v1::{GetRequest, GetResponse, OutgoingRecord, ProduceRequest};
 use tonic::Code;
 
-use crate::common::{Node, keyed};
+use crate::common::{MESSAGE_LIMIT, Node, keyed, value_size};
 
 fn offsets(response: &GetResponse) -> Vec<i64> {
     let records = response.records.iter();
@@ -95,4 +95,31 @@ async fn get_returns_the_latest_record_or_pages_of_the_history() {
     ] {
         assert_eq!(get(request).await.unwrap_err().code(), code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_ends_before_the_message_limit_and_reports_oversized_records() {
+    let node = Node::start().await;
+    node.create("t", 1, &[]).await;
+    let written = [900 << 10, 3600 << 10, 5 << 20, 1];
+    node.write_zeros("t", &written).await;
+    let mut service = LookupServiceClient::new(node.channel(0).await);
+    let mut request = GetRequest {
+        topic: "t".into(),
+        key: Some("k".into()),
+        history: true,
+        max_message_bytes: MESSAGE_LIMIT,
+        ..GetRequest::default()
+    };
+    let mut sizes = Vec::new();
+    loop {
+        let page = service.get(request.clone()).await.unwrap().into_inner();
+        let records = page.records.iter().flat_map(|it| &it.record);
+        sizes.extend(records.map(value_size));
+        if page.cursor.is_empty() {
+            break assert!(page.complete);
+        }
+        request.cursor = page.cursor;
+    }
+    assert_eq!(sizes, [Some(written[0]), Some(written[1]), None, Some(1)]);
 }

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use dlog_client::{Consumer, ConsumerConfig, Position, ShareConsumer, ShareConsumerConfig};
 use dlog_grpc::v1::queue_service_client::QueueServiceClient;
 use dlog_grpc::v1::receive_request::Request;
@@ -10,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::common::{EVENT_TIMEOUT, Node, value};
+use crate::common::{EVENT_TIMEOUT, MESSAGE_LIMIT, Node, value, value_size};
 
 /// A node whose topic `jobs` has this many records for the group `workers`.
 async fn with_jobs(count: usize, settings: &[(&str, &str)]) -> Node {
@@ -21,8 +23,9 @@ async fn with_jobs(count: usize, settings: &[(&str, &str)]) -> Node {
     let common = [
         ("share.auto.offset.reset", "earliest"),
         ("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        ("dlog.share.retry.backoff.ms", "0"),
     ];
-    let settings = common.iter().chain(settings);
+    let settings = BTreeMap::from_iter(common.iter().chain(settings).copied()).into_iter();
     let settings = Vec::from_iter(settings.map(|it| (it.0.to_owned(), Some(it.1.to_owned()))));
     let client = node.kafka().await;
     client
@@ -44,6 +47,16 @@ struct Worker {
 
 impl Worker {
     async fn start(node: &Node, topic: &str, group: &str, max_jobs: i32) -> Self {
+        let start = ReceiveStart {
+            topics: vec![topic.to_owned()],
+            group: group.to_owned(),
+            max_jobs,
+            max_message_bytes: MESSAGE_LIMIT,
+        };
+        Self::start_with(node, start).await
+    }
+
+    async fn start_with(node: &Node, start: ReceiveStart) -> Self {
         let (requests, sent) = mpsc::unbounded_channel();
         let mut client = QueueServiceClient::new(node.channel(0).await);
         let responses = client.receive(UnboundedReceiverStream::new(sent)).await;
@@ -51,11 +64,7 @@ impl Worker {
             requests,
             responses: responses.unwrap().into_inner(),
         };
-        worker.send(Request::Start(ReceiveStart {
-            topics: vec![topic.to_owned()],
-            group: group.to_owned(),
-            max_jobs,
-        }));
+        worker.send(Request::Start(start));
         worker
     }
 
@@ -189,7 +198,7 @@ async fn an_extended_lock_outlasts_one_that_expires() {
     // Both may share a request, which the leader refuses as a whole.
     worker.send(accept(&neglected));
     worker.send(accept(&extended));
-    let mut errors = std::collections::BTreeMap::new();
+    let mut errors = BTreeMap::new();
     while errors.len() < 2 {
         let Response::Result(result) = worker.next().await.unwrap() else {
             panic!("no job is ready");
@@ -249,4 +258,21 @@ async fn a_worker_that_is_silent_for_a_lock_duration_gets_no_jobs_until_it_sends
         }
     };
     assert_eq!(attempt(&again), (0, 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_oversized_job_is_reported_and_its_neighbours_run_once() {
+    let node = with_jobs(1, &[("dlog.share.fetch.adaptive.enable", "false")]).await;
+    node.write_zeros("jobs", &[5 << 20, 3 << 20, 1]).await;
+    let mut worker = Worker::start(&node, "jobs", "workers", 4).await;
+    let mut jobs = vec![worker.job().await];
+    for (offset, size) in [(1, None), (2, Some(3 << 20)), (3, Some(1))] {
+        let job = worker.job().await;
+        assert_eq!(attempt(&job), (offset, 1));
+        assert_eq!(value_size(job.record.as_ref().unwrap()), size);
+        jobs.push(job);
+    }
+    for job in &jobs {
+        assert_eq!(worker.call(accept(job)).await, None);
+    }
 }

@@ -2,15 +2,17 @@
 //!
 //! Each writes numbers to a topic of its own, and reads those of the other one. The node that is killed is the one that both talk
 //! to, and leads a partition. Every number must be there once, and those of a partition in their order. Then one of them shares a
-//! group with a Kafka client (`group`). The queue workers in Python and Node.js run last (`workers`).
+//! group with a Kafka client (`group`). The queue workers in Python and Node.js follow (`workers`). Last, the
+//! programs meet an oversized record and a frozen node (`resilience`).
 //!
 //! A second cluster runs the programs of the last release in the same way, with the `proto` files of that release.
 
 mod group;
+mod resilience;
 mod workers;
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc;
@@ -104,6 +106,13 @@ fn run_examples(dlog: &Path, root: &Path, manual: &Path, lines: usize) -> Result
     through_a_kill(&mut cluster, &examples, lines)
         .and_then(|()| group::through_a_kill(&mut cluster, &examples[0]))
         .and_then(|()| workers::run(root, manual, &cluster))
+        .and_then(|()| {
+            // The programs of the last release state no message limit.
+            if manual != root {
+                return Ok(());
+            }
+            resilience::run(&mut cluster, &examples, workers::commands(root, manual)?)
+        })
         .with_context(|| format!("its files are in {}", directory.display()))?;
     cluster.stop()
 }
@@ -248,6 +257,10 @@ fn write_numbers(mut input: ChildStdin, numbers: std::ops::Range<usize>) -> Resu
 /// The lines that a program prints from now on.
 fn lines_of(program: &mut Guarded) -> Result<mpsc::Receiver<String>> {
     let output = program.stdout.take().context("standard output is piped")?;
+    Ok(read_lines(output))
+}
+
+fn read_lines(output: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -256,7 +269,7 @@ fn lines_of(program: &mut Guarded) -> Result<mpsc::Receiver<String>> {
             }
         }
     });
-    Ok(lines)
+    lines
 }
 
 /// The records of a topic as a program reads them, by partition and offset.

@@ -167,6 +167,7 @@ async fn receive(channel: Channel, login: Option<&str>, topic: String) -> Result
         topics: vec![topic.clone()],
         group: topic,
         max_jobs: 1,
+        ..Default::default()
     };
     let request = Some(receive_request::Request::Start(start));
     let requests = tokio_stream::once(ReceiveRequest { request }).chain(tokio_stream::pending());

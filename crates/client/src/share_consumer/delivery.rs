@@ -6,7 +6,7 @@
 //! Invariant: each acquired offset gets exactly one acknowledgement. An offset counts as a gap only if no damaged batch can hold
 //! its record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,16 +57,47 @@ pub struct Delivery {
 /// The answer of one leader.
 #[derive(Debug, Default)]
 pub struct Deliveries {
-    pub(super) records: Vec<Delivery>,
+    records: Vec<Delivery>,
     pub(super) errors: Vec<ClientError>,
     /// The address of the leader.
     pub(super) leader: String,
     /// The number of the session that has acquired the records.
     pub(super) session_number: u64,
-    pub(super) uses_decoding_budget: bool,
     lock_duration: Duration,
     /// All acquired offsets. Those of a partition are in ascending order.
     spans: Vec<Span>,
+    /// The acquired offsets that are not in `spans` yet.
+    encoded: VecDeque<Encoded>,
+}
+
+/// Acquired offsets of one partition, and the batches that contain their records.
+#[derive(Debug)]
+struct Encoded {
+    of: PartitionId,
+    topic: Arc<str>,
+    batches: Bytes,
+    /// Disjoint, and in ascending order.
+    ranges: Vec<AcquiredRecords>,
+}
+
+impl Encoded {
+    /// Removes and returns the offsets from `offset` on. `batches` begins with the batch that contains it.
+    fn split_off(&mut self, offset: i64, batches: Bytes) -> Self {
+        let index = self.ranges.partition_point(|it| it.last_offset < offset);
+        let mut ranges = self.ranges.split_off(index);
+        if let Some(range) = ranges.first_mut()
+            && range.first_offset < offset
+        {
+            self.ranges.push(range.clone().with_last_offset(offset - 1));
+            range.first_offset = offset;
+        }
+        Self {
+            of: self.of,
+            topic: self.topic.clone(),
+            batches,
+            ranges,
+        }
+    }
 }
 
 /// Consecutive acquired offsets.
@@ -97,7 +128,34 @@ impl Deliveries {
         std::mem::take(&mut self.errors)
     }
 
-    /// Adds an answer. Partitions that were not requested are ignored.
+    /// Decodes the next records of a consumer that [decodes in pages](super::ShareConsumerConfig::decodes_in_pages), up to the one
+    /// that reaches `max_bytes` in memory. Each page is acknowledged on its own. Batches are decoded as a stream, within the memory
+    /// budget of the process, so this must not run in a `LocalSet`.
+    pub fn next_page(&mut self, max_bytes: usize) -> Option<Self> {
+        let encoded = self.encoded.pop_front()?;
+        let mut page = Self {
+            leader: self.leader.clone(),
+            session_number: self.session_number,
+            lock_duration: self.lock_duration,
+            ..Self::default()
+        };
+        if let Some(rest) = page.decode(encoded, Some(max_bytes)) {
+            self.encoded.push_front(rest);
+        }
+        Some(page)
+    }
+
+    pub(super) fn decode_all(&mut self) {
+        while let Some(encoded) = self.encoded.pop_front() {
+            self.decode(encoded, None);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.encoded.is_empty()
+    }
+
+    /// Adds an answer, without decoding it. Partitions that were not requested are ignored.
     pub(super) fn read(&mut self, answer: ShareFetchResponse, asked: &NamedPartitions) {
         let lock_ms = u64::try_from(answer.acquisition_lock_timeout_ms).unwrap_or(0);
         self.lock_duration = Duration::from_millis(lock_ms);
@@ -118,11 +176,24 @@ impl Deliveries {
             return self.errors.push(error);
         }
         let ranges = disjoint(slot.acquired_records);
-        let mut decoded = Decoded::new(
-            slot.records.unwrap_or_default(),
-            &ranges,
-            self.uses_decoding_budget,
-        );
+        if !ranges.is_empty() {
+            self.encoded.push_back(Encoded {
+                of,
+                topic: topic.clone(),
+                batches: slot.records.unwrap_or_default(),
+                ranges,
+            });
+        }
+    }
+
+    /// Adds the records of a partition. Returns those that do not fit into a page of `page_bytes`.
+    fn decode(&mut self, mut encoded: Encoded, page_bytes: Option<usize>) -> Option<Encoded> {
+        let mut decoded = Decoded::new(encoded.batches.clone(), &encoded.ranges, page_bytes);
+        let rest = decoded.next_page.take();
+        let rest = rest.map(|(offset, batches)| encoded.split_off(offset, batches));
+        let Encoded {
+            of, topic, ranges, ..
+        } = encoded;
         if let Some((offset, source)) = decoded.error.take() {
             self.errors.push(ClientError::Record {
                 topic: topic.to_string(),
@@ -151,6 +222,7 @@ impl Deliveries {
             }
             self.add_without_records(of, next..=range.last_offset, &decoded);
         }
+        rest
     }
 
     fn add_without_records(
@@ -260,13 +332,18 @@ struct Decoded {
     damaged: Vec<RangeInclusive<i64>>,
     /// The first damage, with its offset.
     error: Option<(i64, RecordError)>,
+    /// The memory of the records of a page.
+    size_bytes: usize,
+    /// The first offset of the next page, and the batches from its own on.
+    next_page: Option<(i64, Bytes)>,
 }
 
 impl Decoded {
-    fn new(mut bytes: Bytes, ranges: &[AcquiredRecords], uses_budget: bool) -> Self {
+    fn new(mut bytes: Bytes, ranges: &[AcquiredRecords], page_bytes: Option<usize>) -> Self {
         let mut decoded = Self::default();
         let mut next = ranges.first().map_or(0, |range| range.first_offset);
-        while !bytes.is_empty() {
+        while !bytes.is_empty() && decoded.next_page.is_none() {
+            let remaining = bytes.clone();
             let batch = Batch::split_first(&mut bytes).unwrap_or_else(|error| {
                 decoded.error.get_or_insert((next, error));
                 None
@@ -277,38 +354,47 @@ impl Decoded {
             };
             let header = batch.header();
             next = header.next_offset();
-            if let Err(error) = decoded.add(&batch, ranges, uses_budget) {
-                let last = next.saturating_sub(1);
-                decoded.damaged.push(header.base_offset..=last);
-                decoded.error.get_or_insert((header.base_offset, error));
+            match decoded.add(&batch, ranges, page_bytes) {
+                Ok(surplus) => decoded.next_page = surplus.map(|offset| (offset, remaining)),
+                Err(error) => {
+                    let last = next.saturating_sub(1);
+                    decoded.damaged.push(header.base_offset..=last);
+                    decoded.error.get_or_insert((header.base_offset, error));
+                }
             }
         }
         decoded
     }
 
+    /// Returns the offset of the first acquired record that does not fit into the page.
     fn add(
         &mut self,
         batch: &Batch,
         ranges: &[AcquiredRecords],
-        uses_budget: bool,
-    ) -> Result<(), RecordError> {
+        page_bytes: Option<usize>,
+    ) -> Result<Option<i64>, RecordError> {
         batch.verify_crc()?;
         if batch.header().is_control() {
-            return Ok(());
+            return Ok(None);
         }
         let is_acquired = |offset| {
             let range = ranges.get(ranges.partition_point(|it| it.last_offset < offset));
             range.is_some_and(|range| range.first_offset <= offset)
         };
-        if uses_budget {
+        if let Some(page_bytes) = page_bytes {
             return read_records(batch, DEFAULT_MAX_UNCOMPRESSED_BYTES, |reader| {
                 while let Some(record) = reader.next_record()? {
-                    if is_acquired(record.offset) {
-                        let owned = record.to_record(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
-                        self.records.insert(record.offset, owned);
+                    if !is_acquired(record.offset) {
+                        continue;
                     }
+                    if self.size_bytes >= page_bytes.max(1) {
+                        return Ok(Some(record.offset));
+                    }
+                    let owned = record.to_record(DEFAULT_MAX_UNCOMPRESSED_BYTES)?;
+                    self.size_bytes += record.owned_bytes();
+                    self.records.insert(record.offset, owned);
                 }
-                Ok(())
+                Ok(None)
             });
         }
         for record in batch.records()? {
@@ -317,7 +403,7 @@ impl Decoded {
                 self.records.insert(record.offset, record);
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
@@ -336,6 +422,12 @@ mod tests {
     }
 
     fn read(bytes: Vec<u8>, ranges: &[(i64, i64, i16)]) -> Deliveries {
+        let mut deliveries = encoded(bytes, ranges);
+        deliveries.decode_all();
+        deliveries
+    }
+
+    fn encoded(bytes: Vec<u8>, ranges: &[(i64, i64, i16)]) -> Deliveries {
         let ranges = ranges.iter().map(|&(first, last, count)| {
             AcquiredRecords::default()
                 .with_first_offset(first)
@@ -390,6 +482,23 @@ mod tests {
             errors[..],
             [ClientError::Record { offset: 0, .. }]
         ));
+    }
+
+    #[test]
+    fn pages_stop_at_their_size_and_acknowledge_each_offset_once() {
+        let mut damaged = batch(20, &[0]);
+        *damaged.last_mut().unwrap() ^= 1;
+        let bytes = [batch(10, &[0, 1, 2, 5, 6]), damaged, batch(30, &[0, 1])].concat();
+        let mut deliveries = encoded(bytes, &[(11, 15, 3), (20, 20, 1), (31, 40, 1)]);
+        assert!(deliveries.records().is_empty());
+        let pages = std::iter::from_fn(|| deliveries.next_page(1));
+        let expected = [
+            vec![(11, 11, 1)],
+            vec![(12, 12, 1), (13, 14, GAP)],
+            vec![(15, 15, 1), (20, 20, 2)],
+            vec![(31, 31, 1), (32, 40, GAP)],
+        ];
+        assert_eq!(Vec::from_iter(pages.map(|it| accepted(&it))), expected);
     }
 
     #[test]

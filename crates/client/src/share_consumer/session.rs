@@ -60,13 +60,15 @@ impl Session {
     ) -> Deliveries {
         let mut deliveries = Deliveries::default();
         deliveries.leader.clone_from(&self.address);
-        deliveries.uses_decoding_budget = self.member.config.uses_decoding_budget;
         match self.send_fetch(wanted, max_records).await {
             Ok(answer) => deliveries.read(answer, &self.partitions),
             Err(error) => deliveries.errors.push(error),
         }
+        if !self.member.config.decodes_in_pages {
+            deliveries.decode_all();
+        }
         deliveries.session_number = self.number;
-        if deliveries.records.is_empty() && !deliveries.errors.is_empty() {
+        if deliveries.is_empty() && !deliveries.errors.is_empty() {
             // Errors come without a wait, and the caller fetches again at once.
             tokio::time::sleep(RETRY_DELAY).await;
         }

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::vec::IntoIter;
 
 use dlog_client::{ClientError, ConsumerConfig, Fetched, TopicPartition};
-use dlog_storage::record::Record;
 
+use crate::message_limit::MessageLimit;
 use crate::v1;
 
 /// Size limit of a message with more than one record, in bytes.
@@ -29,14 +29,22 @@ pub fn fetching() -> ConsumerConfig {
 }
 
 /// Fetched records that were not sent yet.
-#[derive(Default)]
 pub struct Unsent {
+    limit: MessageLimit,
     fetched: VecDeque<(TopicPartition, Fetched)>,
     /// The remaining records of the current page, which belongs to the first partition.
-    batch: IntoIter<Record>,
+    batch: IntoIter<v1::Record>,
 }
 
 impl Unsent {
+    pub fn new(limit: MessageLimit) -> Self {
+        Self {
+            limit,
+            fetched: VecDeque::new(),
+            batch: IntoIter::default(),
+        }
+    }
+
     /// Adds fetched records.
     pub fn add(&mut self, fetched: impl Iterator<Item = (TopicPartition, Fetched)>) {
         self.fetched.extend(fetched);
@@ -62,6 +70,7 @@ impl Unsent {
         max_bytes: usize,
     ) -> Result<Option<v1::Records>, ClientError> {
         let max_records = max_records.clamp(1, MAX_MESSAGE_RECORDS);
+        let max_bytes = max_bytes.min(self.limit.records_bytes());
         while let Some((at, fetched)) = self.fetched.front_mut() {
             let mut message = v1::Records {
                 topic: at.0.to_string(),
@@ -79,14 +88,13 @@ impl Unsent {
                         message.next_offset = record.offset;
                         return Ok(Some(message));
                     }
-                    message
-                        .records
-                        .extend(self.batch.next().map(record_message));
+                    message.records.extend(self.batch.next());
                 }
-                match fetched.take_records(&at.0, DECODED_BYTES) {
-                    Some(records) => self.batch = records?.into_iter(),
-                    None => break,
-                }
+                let Some(records) = fetched.take_records(&at.0, DECODED_BYTES) else {
+                    break;
+                };
+                let messages = records?.into_iter().map(|it| self.limit.convert(it));
+                self.batch = Vec::from_iter(messages).into_iter();
             }
             message.next_offset = fetched.next_offset();
             let has_moved = fetched.has_moved();
@@ -100,24 +108,9 @@ impl Unsent {
 }
 
 /// The size of a record in a message, rounded up.
-pub fn size(record: &Record) -> usize {
+fn size(record: &v1::Record) -> usize {
     let optional = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len());
     let headers = record.headers.iter();
     let headers = headers.map(|header| header.key.len() + optional(&header.value) + OVERHEAD_BYTES);
     optional(&record.key) + optional(&record.value) + headers.sum::<usize>() + OVERHEAD_BYTES
-}
-
-pub fn record_message(record: Record) -> v1::Record {
-    let headers = record.headers.into_iter().map(|header| v1::Header {
-        // In Kafka, header names are UTF-8 only by convention.
-        key: String::from_utf8_lossy(&header.key).into_owned(),
-        value: header.value,
-    });
-    v1::Record {
-        offset: record.offset,
-        timestamp_ms: record.timestamp_ms,
-        key: record.key,
-        value: record.value,
-        headers: headers.collect(),
-    }
 }

@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::backend::{Backend, Caller};
 use crate::login::admitted;
+use crate::message_limit::MessageLimit;
 use crate::status::{About, invalid, refused, status, stopping};
 use crate::streams::MAX_QUEUED_RESPONSES;
 use crate::v1::consumer_service_server::ConsumerService;
@@ -32,7 +33,6 @@ use crate::v1::{
     self, CommitRequest, CommitResponse, Edge, FetchRequest, FetchResponse, IsolationLevel,
     PartitionOffset, SubscribeRequest, SubscribeResponse,
 };
-pub use answers::record_message;
 use answers::{MAX_MESSAGE_BYTES, Unsent};
 use subscription::Subscription;
 
@@ -64,6 +64,7 @@ impl Consumers {
         };
         let max_records = bound("max_records", request.max_records, usize::MAX)?;
         let max_bytes = bound("max_bytes", request.max_bytes, MAX_MESSAGE_BYTES)?;
+        let limit = MessageLimit::new(request.max_message_bytes)?;
         let max_wait = u64::try_from(request.max_wait_ms)
             .map_err(|_| invalid("max_wait_ms must not be negative"))?;
         let until = Instant::now() + Duration::from_millis(max_wait).min(MAX_WAIT);
@@ -91,7 +92,7 @@ impl Consumers {
         )
         .await
         .map_err(wrong)?;
-        let (mut unsent, mut end) = (Unsent::default(), 0);
+        let (mut unsent, mut end) = (Unsent::new(limit), 0);
         let records = loop {
             let at = (request.topic.as_str().into(), request.partition);
             let fetched = consumer.poll().await.map_err(wrong)?;

@@ -18,6 +18,7 @@ use super::credits::Credits;
 use super::source::{Source, by_topic};
 use super::{offsets, position, resolve};
 use crate::backend::Lease;
+use crate::message_limit::MessageLimit;
 use crate::status::{About, detail, invalid, refused, status, status_detail, stopping, unreadable};
 use crate::streams::{HEARTBEAT_INTERVAL, read_start};
 use crate::v1::subscribe_request::Request as RequestKind;
@@ -62,12 +63,13 @@ impl Subscription {
             Some(granted) => Credits::begin(granted)?,
             None => Credits::default(),
         };
+        let limit = MessageLimit::new(start.max_message_bytes)?;
         let client = lease.await?;
         let mut subscription = Self {
             source: Source::begin(Client::clone(&client), &start).await?,
             committed_only: super::committed_only(start.isolation_level)?,
             client,
-            unsent: Unsent::default(),
+            unsent: Unsent::new(limit),
             credits,
             answers,
             heartbeat_at: Instant::now() + HEARTBEAT_INTERVAL,

@@ -23,6 +23,15 @@ pub(super) fn install_node_example(root: &Path, manual: &Path) -> Result<PathBuf
     Ok(directory)
 }
 
+/// The commands of the workers in Python and in Node.js.
+pub(super) fn commands(root: &Path, manual: &Path) -> Result<[Command; 2]> {
+    let mut python = Command::new(python(root)?);
+    python.arg(manual.join("examples/python/worker.py"));
+    let mut node = Command::new("node");
+    node.arg(install_node_example(root, manual)?.join("worker.mjs"));
+    Ok([python, node])
+}
+
 pub(super) fn run(root: &Path, manual: &Path, cluster: &Cluster) -> Result<()> {
     let directory = install_node_example(root, manual)?;
     must(
@@ -30,11 +39,8 @@ pub(super) fn run(root: &Path, manual: &Path, cluster: &Cluster) -> Result<()> {
             .args(["run", "check"])
             .current_dir(&directory),
     )?;
-    let mut node = Command::new("node");
-    node.arg(directory.join("worker.mjs"));
-    let mut python = Command::new(python(root)?);
-    python.arg(manual.join("examples/python/worker.py"));
-    for (name, command) in [("node-jobs", node), ("python-jobs", python)] {
+    let names = ["python-jobs", "node-jobs"];
+    for (name, command) in names.into_iter().zip(commands(root, manual)?) {
         check(cluster, name, command).with_context(|| format!("the worker of {name}"))?;
     }
     Ok(())
