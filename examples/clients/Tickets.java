@@ -14,6 +14,8 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 public class Tickets {
+    static final int MAX_ATTEMPTS = 1000;
+
     final Map<String, Object> settings = Map.of(
         "bootstrap.servers", System.getenv().getOrDefault("KAFKA_BOOTSTRAP", "127.0.0.1:9092"),
         "enable.idempotence", true, "linger.ms", 0, "auto.offset.reset", "earliest", "fetch.max.wait.ms", 50);
@@ -37,18 +39,25 @@ public class Tickets {
     }
 
     int sell(String buyer) throws Exception {
-        while (true) {
-            long expected = catchUp();
+        long expected = catchUp();
+        for (int attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
             var event = new ProducerRecord<>(log.topic(), log.partition(), buyer, String.valueOf(sold + 1));
             event.headers().add("dlog-expected-offset", (log.topic() + ":" + expected).getBytes());
             try {
                 producer.send(event).get();
                 return sold + 1;
             } catch (ExecutionException failure) {
-                // Another seller was faster.
                 if (!(failure.getCause() instanceof InvalidRecordException)) throw failure;
+                // After a conflict, the log contains the event of a faster seller.
+                long end = catchUp();
+                if (end == expected) {
+                    throw new IllegalStateException(
+                        "rejected without a conflict: is dlog.append.condition set on " + log.topic() + "?", failure.getCause());
+                }
+                expected = end;
             }
         }
+        throw new IllegalStateException("other writers were faster " + MAX_ATTEMPTS + " times");
     }
 
     public static void main(String[] arguments) throws Exception {

@@ -11,9 +11,15 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	maxAttempts = 1000
+	readTimeout = 15 * time.Second
 )
 
 type tickets struct {
@@ -23,33 +29,40 @@ type tickets struct {
 	next   int64
 }
 
-// read waits for new events, and applies them.
-func (t *tickets) read() {
-	for _, event := range t.client.PollFetches(context.Background()).Records() {
-		if !event.Attrs.IsControl() {
-			t.sold, _ = strconv.Atoi(string(event.Value))
+// readPast applies new events until the position is after offset. It returns false after a timeout.
+func (t *tickets) readPast(offset int64) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
+	defer cancel()
+	for t.next <= offset && ctx.Err() == nil {
+		for _, event := range t.client.PollFetches(ctx).Records() {
+			if !event.Attrs.IsControl() {
+				t.sold, _ = strconv.Atoi(string(event.Value))
+			}
+			t.next = event.Offset + 1
 		}
-		t.next = event.Offset + 1
 	}
+	return t.next > offset
 }
 
-func (t *tickets) sell(buyer string) int {
-	for {
+func (t *tickets) sell(buyer string) (int, error) {
+	for range maxAttempts {
 		ticket, expected := t.sold+1, t.next
 		event := kgo.KeyStringRecord(buyer, strconv.Itoa(ticket))
 		event.Headers = []kgo.RecordHeader{{Key: "dlog-expected-offset", Value: fmt.Appendf(nil, "%s:%d", t.topic, expected)}}
 		err := t.client.ProduceSync(context.Background(), event).FirstErr()
-		// InvalidRecord means that another seller was faster.
 		if err != nil && !errors.Is(err, kerr.InvalidRecord) {
-			log.Fatal(err)
+			return 0, err
 		}
-		for t.next <= expected {
-			t.read()
-		}
+		// After a conflict, the log contains the event of a faster seller.
+		hasEvent := t.readPast(expected)
 		if err == nil {
-			return ticket
+			return ticket, nil
+		}
+		if !hasEvent {
+			return 0, fmt.Errorf("rejected without a conflict: is dlog.append.condition set on %s? %w", t.topic, err)
 		}
 	}
+	return 0, fmt.Errorf("other writers were faster %d times", maxAttempts)
 }
 
 func main() {
@@ -66,6 +79,10 @@ func main() {
 	}
 	seller := tickets{client: client, topic: topic}
 	for buyers := bufio.NewScanner(os.Stdin); buyers.Scan(); {
-		fmt.Println("ticket", seller.sell(buyers.Text()), buyers.Text())
+		ticket, err := seller.sell(buyers.Text())
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("ticket", ticket, buyers.Text())
 	}
 }

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::CONDITION_TIMEOUT;
 use crate::cluster::Cluster;
+use crate::operator::input;
 use crate::process::Guarded;
 
 const SELLERS: usize = 8;
@@ -28,6 +29,8 @@ pub(super) fn sell(dlog: &Path, programs: &[Vec<OsString>]) -> Result<()> {
     let operator = cluster.operator();
     operator.run("topic create tickets --partitions 1 --config dlog.append.condition=required")?;
     let (bootstrap, sales) = (cluster.bootstrap(), &Sales::default());
+    operator.create_topic("plain", 1)?;
+    check_missing_condition(programs, "plain", &bootstrap)?;
     let mut printed = thread::scope(|scope| {
         let start = |(number, program): (usize, &Vec<OsString>)| {
             let mut command = Command::new("timeout");
@@ -68,6 +71,28 @@ pub(super) fn sell(dlog: &Path, programs: &[Vec<OsString>]) -> Result<()> {
         printed.len()
     );
     cluster.stop()
+}
+
+/// Checks that each seller gives up on a topic without `dlog.append.condition`, and names that setting.
+fn check_missing_condition(programs: &[Vec<OsString>], topic: &str, bootstrap: &str) -> Result<()> {
+    let start = |program| {
+        let mut command = Command::new("timeout");
+        command.arg("120").args(program).arg(topic);
+        command.env("KAFKA_BOOTSTRAP", bootstrap);
+        command.stdin(input("ann")?).stdout(Stdio::null());
+        anyhow::Ok(command.stderr(Stdio::piped()).spawn()?)
+    };
+    let sellers = programs.iter().map(start).collect::<Result<Vec<_>>>()?;
+    for (seller, program) in sellers.into_iter().zip(programs) {
+        let output = seller.wait_with_output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(1) && error.contains("is dlog.append.condition set"),
+            "{program:?} ended with {}: {error}",
+            output.status
+        );
+    }
+    Ok(())
 }
 
 #[derive(Default)]
