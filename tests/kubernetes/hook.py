@@ -27,7 +27,7 @@ def nodes() -> dict[int, dict]:
 
 
 def prepare(replicas: int) -> str:
-    return dlog(f"kubernetes prepare dlog --replicas={replicas} --checksum=same")
+    return dlog(f"kubernetes prepare dlog --replicas={replicas} --checksum=same --scale-down")
 
 
 class Hook(unittest.TestCase):
@@ -65,6 +65,14 @@ class Hook(unittest.TestCase):
         self.api.forbidden_method = "DELETE"
         self.assertIn("node 1 is removed", refusal(lambda: prepare(1)))
         self.api.forbidden_method = ""
+
+    def test_a_removal_needs_a_confirmation(self) -> None:
+        self.assertIn("confirm.scaleDownTo=1", refusal(lambda: dlog("kubernetes prepare dlog --replicas=1 --checksum=same")))
+        self.assertEqual((self.api.deleted(), [node["is_leaving"] for node in nodes().values()]), (set(), [False, False]))
+        # A rollback may drop pods that have never joined.
+        self.set_pods("++-")
+        dlog("kubernetes prepare dlog --replicas=2 --checksum=same")
+        self.assertEqual(self.api.deleted(), set())
 
     def test_only_the_claims_of_removed_members_are_deleted(self) -> None:
         self.set_pods("++--")
@@ -111,7 +119,7 @@ class Hook(unittest.TestCase):
         dlog("topic create orders --partitions=2 --replicas=1")
         self.processes[1].kill()
         self.set_pods("+-")
-        command = [DLOG, *"kubernetes prepare dlog --replicas=1 --checksum=same --bootstrap=127.0.0.1:9092".split()]
+        command = [DLOG, *"kubernetes prepare dlog --replicas=1 --checksum=same --scale-down --bootstrap=127.0.0.1:9092".split()]
         job = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
         self.addCleanup(job.kill)
         until("the removal", lambda: nodes()[1]["is_leaving"], seconds=60)

@@ -11,6 +11,7 @@ import unittest
 from pathlib import Path
 
 from commands import CHART, ROOT, refusal, run
+from installed import config_map
 
 HELM = sys.argv.pop(1)
 
@@ -18,6 +19,7 @@ HELM = sys.argv.pop(1)
 WRONG = [
     ("replicas=3", "replicas"),
     ("replicaCount=0", "replicaCount"),
+    ("replicaCount=5,confirm.scaleDownTo=3", "confirm.scaleDownTo"),
     ("auth.passwort=x", "passwort"),
     ("persistence.size=20GB", "size"),
     ("config.num.partition=3", "num.partition"),
@@ -65,8 +67,12 @@ def of_kinds(rendered: str, kinds: str) -> list[str]:
     return [it for it in rendered.split("\n---\n") if re.search(f"^kind: ({kinds})$", it, re.MULTILINE)]
 
 
+def settings_file(rendered: str) -> str:
+    return textwrap.dedent(re.findall(r"^  dlog.toml: \|\n((?:    .*\n)+)", rendered, re.MULTILINE)[0])
+
+
 def settings(rendered: str) -> dict:
-    return tomllib.loads(textwrap.dedent(re.findall(r"^  dlog.toml: \|\n((?:    .*\n)+)", rendered, re.MULTILINE)[0]))
+    return tomllib.loads(settings_file(rendered))
 
 
 class Chart(unittest.TestCase):
@@ -90,6 +96,18 @@ class Chart(unittest.TestCase):
             with self.subTest(values):
                 self.assertIn(name, refusal(lambda: render("--set", values)).partition("Error")[2])
 
+    def test_only_a_confirmation_lets_the_hook_scale_down(self):
+        self.assertNotIn("--scale-down", render())
+        self.assertIn("--scale-down", render("--set=confirm.scaleDownTo=3"))
+
+    def test_an_upgrade_removes_settings_only_with_a_confirmation(self):
+        values = "{config: {log.retention.ms: -1}, objectStorage: {url: 's3://a', podIdentity: true}}"
+        with config_map("dlog", {"dlog.toml": settings_file(render(values=values))}) as upgrade:
+            error = refusal(lambda: render(*upgrade, "--set=image.tag=new"))
+            self.assertIn("remove the settings dlog.remote.options, dlog.remote.url, log.retention.ms:", error)
+            self.assertNotIn("log.retention.ms", settings(render(*upgrade, "--set=confirm.removeSettings=true")))
+            self.assertEqual(settings(render(*upgrade, "--set=config.log.retention.ms=5", values=values))["log.retention.ms"], 5)
+
     def test_settings_arrive_unchanged(self):
         config = {"cluster.name": "a\"b'$c,\\ {{d}}\n#ü<😀", "log.retention.ms": 604800000000, "console.hosts": ["a", "b"]}
         self.assertLessEqual(config.items(), settings(render(values=json.dumps({"config": config}, ensure_ascii=False))).items())
@@ -105,7 +123,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(re.findall(r".*[Nn]ames?: \[?(?:1e3|off)(?![-.]).*", rendered), [])
 
     def test_lists_and_maps_can_be_null(self):
-        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,hooks=null,oidc=null,openShift=null,enabled=true")
+        render("--set=tls.extraHosts=null,config=null,podLabels=null,podAnnotations=null,resources=null,hooks=null,confirm=null,oidc=null,openShift=null,enabled=true")
 
     def test_a_flag_overrides_a_file(self):
         rendered = render("--set", "config.num.partitions=7,config.super.users=User:b", values="config: {num.partitions: 6}")

@@ -95,6 +95,7 @@ def restart(release: Release, load: Load) -> None:
         release.change(config={"num.partitions": 7})
     assert not set(release.uids().values()) & set(before.values())
     assert '"num.partitions" = 7' in release.dlog("config", "print")
+    assert "num.partitions" in refusal(lambda: release.helm("upgrade", CHART, "--set=image.tag=second"))
 
 
 def evict(release: Release, load: Load) -> None:
@@ -160,11 +161,14 @@ def scale(release: Release, load: Load) -> None:
 
     before = release.uids()
     with step("two nodes are refused", load):
-        assert TOPIC in refusal(lambda: release.begin(replicaCount=2))
+        assert TOPIC in refusal(lambda: release.begin("--set=confirm.scaleDownTo=2", replicaCount=2))
         assert not any(node["is_leaving"] for node in release.status()["nodes"])
     for count in [5, 3, 4]:
         with step(f"scaling to {count} nodes, until the replicas are spread evenly", load):
-            release.change(replicaCount=count)
+            if count < len(release.pods()):
+                assert "confirm.scaleDownTo" in refusal(lambda: release.begin(replicaCount=count))
+            release.begin(f"--set=confirm.scaleDownTo={count}", replicaCount=count)
+            release.until_ready()
             print("  replicas:", until("an even spread", spread))
         until("the claims to go", lambda: len(release.get("pvc")["items"]) == count)
     assert before.items() <= release.uids().items(), "scaling restarts no pod"
@@ -401,7 +405,7 @@ def timeout(namespace: str) -> None:
     with step("the job ends its work after the timeout", load):
         # The job's pod cannot start before the timeout.
         command("kubectl", "cordon", "node")
-        assert "dlog-prepare" in refusal(lambda: release.begin("--timeout=10s", replicaCount=3))
+        assert "dlog-prepare" in refusal(lambda: release.begin("--timeout=10s", "--set=confirm.scaleDownTo=3", replicaCount=3))
         command("kubectl", "uncordon", "node")
         release.kubectl("wait", "job/dlog-prepare", "--for=condition=Complete", "--timeout=240s")
     assert set(release.claims()) == {0, 1, 2}

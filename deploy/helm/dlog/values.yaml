@@ -4,6 +4,13 @@
 # Claims of nodes that you removed yourself are kept. A pod cannot join with such a claim, so delete it before you scale up.
 replicaCount: 3
 
+# Confirmations for one upgrade. Pass them with --set, and keep them out of your values file.
+confirm:
+  # Allows scaling down to this replicaCount.
+  scaleDownTo: 0
+  # Allows removing server settings, including those that objectStorage and oidc add.
+  removeSettings: false
+
 image:
   # No image is published: build one, and push it to your registry.
   repository: distributedlog

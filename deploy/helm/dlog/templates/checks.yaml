@@ -5,6 +5,25 @@
 {{- fail "the name of a service must begin with a letter: set fullnameOverride" }}
 {{- end }}
 
+{{- with ($v.confirm).scaleDownTo }}
+{{- if ne (int .) (int $v.replicaCount) }}
+{{- fail (printf "confirm.scaleDownTo is %d, but replicaCount is %d: remove the confirmation, or correct one of them" (int .) (int $v.replicaCount)) }}
+{{- end }}
+{{- end }}
+
+{{/* An upgrade with --set and without the values file resets all other values. A lost retention setting would delete records. */}}
+{{- if and .Release.IsUpgrade (not ($v.confirm).removeSettings) }}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "dlog.fullname" .) | dig "data" "dlog.toml" "" }}
+{{- $kept := regexFindAll `(?m)^"[^"]+"` (include "dlog.toml" .) -1 }}
+{{- $removed := list }}
+{{- range regexFindAll `(?m)^"[^"]+"` $installed -1 }}
+{{- if not (has . $kept) }}{{ $removed = append $removed (trimAll `"` .) }}{{ end }}
+{{- end }}
+{{- if $removed }}
+{{- fail (printf "this upgrade would remove the settings %s: upgrade with your values file, and if you mean to remove them, add --set confirm.removeSettings=true" (join ", " $removed)) }}
+{{- end }}
+{{- end }}
+
 {{- $settings := dict }}
 {{- include "dlog.flatten" (list $settings "" $v.config) }}
 {{- $known := .Files.Lines "files/settings.txt" }}

@@ -54,6 +54,7 @@ dlog kubernetes secrets
 exec dlog kubernetes prepare {{ $name }} --bootstrap {{ include "dlog.serviceHost" . }}:9092 \
   --replicas {{ int .Values.replicaCount }} --checksum {{ include "dlog.nodeChecksum" . }}
 {{- if .Values.rollout.force }} --force{{ end }}
+{{- if (.Values.confirm).scaleDownTo }} --scale-down{{ end }}
 {{- range $annotation, $value := include "dlog.fixedValues" . | fromYaml }} \
   --fixed {{ trimPrefix "dlog/" $annotation }}={{ $value }}
 {{- end }}

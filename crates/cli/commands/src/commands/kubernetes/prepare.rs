@@ -47,6 +47,9 @@ pub struct PrepareArgs {
     /// Accept a restart of the pods although some nodes must not be stopped.
     #[arg(long)]
     force: bool,
+    /// Accept the removal of the nodes beyond --replicas, and the deletion of their claims.
+    #[arg(long)]
+    scale_down: bool,
     /// A value that must equal the annotation dlog/NAME of the StatefulSet; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = key_value)]
     fixed: Vec<(String, String)>,
@@ -114,6 +117,12 @@ async fn change(
     if arguments.replicas < pods || !surplus.is_empty() {
         check_one_cluster(&arguments.name, before, are_ready, &claims)?;
     }
+    ensure!(
+        surplus.is_empty() || arguments.scale_down,
+        "nothing was changed, because replicaCount={replicas} would remove {} node(s) and delete their volumes: upgrade with your values file, and if you mean to scale down, add --set confirm.scaleDownTo={replicas}",
+        surplus.len(),
+        replicas = arguments.replicas
+    );
     if must_check {
         check_rollout(client, &staying).await?;
     }
