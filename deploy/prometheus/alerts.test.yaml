@@ -312,6 +312,40 @@ tests:
               runbook: docs/ALERTS.md#dloggroupfallsbehind
       - { eval_time: 35m, alertname: DlogGroupFallsBehind }
 
+  # Only the groups that "d" omits are scraped by another job.
+  - interval: 1m
+    input_series:
+      - series: dlog_groups_omitted{job="dlog", instance="a"}
+        values: 7x20 0x10
+      - series: dlog_groups_without_lag{job="dlog", instance="b"}
+        values: 2x20 0x10
+      - series: dlog_queue_omitted_groups{job="dlog", instance="c"}
+        values: 3x20 0x10
+      - series: dlog_groups_omitted{job="dlog", instance="d"}
+        values: 7x30
+      - series: up{job="dlog-partitions", instance="b"}
+        values: 1x30
+      - series: up{job="dlog-partitions", instance="d"}
+        values: 1x30
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DlogGroupsOmitted }
+      - eval_time: 15m
+        alertname: DlogGroupsOmitted
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dlog, instance: a }
+            exp_annotations:
+              summary: The metrics of a omit 7 groups, whose alerts cannot fire
+              runbook: docs/ALERTS.md#dloggroupsomitted
+          - exp_labels: { severity: warning, job: dlog, instance: b }
+            exp_annotations:
+              summary: The metrics of b omit 2 groups, whose alerts cannot fire
+              runbook: docs/ALERTS.md#dloggroupsomitted
+          - exp_labels: { severity: warning, job: dlog, instance: c }
+            exp_annotations:
+              summary: The metrics of c omit 3 groups, whose alerts cannot fire
+              runbook: docs/ALERTS.md#dloggroupsomitted
+      - { eval_time: 25m, alertname: DlogGroupsOmitted }
+
   # The dead letters of "stuck" fail, and fill its window. "busy" and "slow" work on a backlog.
   - interval: 1m
     input_series:

@@ -5,13 +5,19 @@ use std::path::Path;
 use dlog_storage::record::BatchBuilder;
 use dlog_storage::{AppendMode, EndMarker, Log, LogConfig, system_time_ms};
 use dlog_system_tests::command::Cli;
-use dlog_system_tests::server::Server;
+use dlog_system_tests::server::{Server, ServerOptions};
 use dlog_system_tests::wait_for;
 use dlog_system_tests::wire::Connection;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic,
 };
-use kafka_protocol::messages::{GroupId, ShareFetchRequest, ShareGroupHeartbeatRequest};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, GroupId, OffsetCommitRequest, ShareFetchRequest,
+    ShareGroupHeartbeatRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 
 /// A server whose topic `t` has three records, and then what `append` adds in the given leader epoch.
@@ -178,4 +184,68 @@ fn records_that_a_share_group_has_finished_are_no_lag() {
     assert_lag(&server, &cli, "g", 1);
     fetch_and_accept(&[0]);
     assert_lag(&server, &cli, "g", 0);
+}
+
+#[test]
+fn abandoned_groups_do_not_displace_a_group_with_members() {
+    const PARTITIONS: i32 = 100;
+    let directory = tempfile::tempdir().unwrap();
+    let options = ServerOptions::new(directory.path()).set("offsets.topic.num.partitions", 1);
+    let server = options.start().unwrap();
+    let cli = Cli::new(server.kafka);
+    let count = PARTITIONS.to_string();
+    cli.run(&["topic", "create", "t", "--partitions", &count])
+        .unwrap();
+    for timestamp in [-3000, -2000, -1000].map(|ms| (system_time_ms() + ms).to_string()) {
+        let produce = [
+            "produce",
+            "t",
+            "--partition",
+            "0",
+            "--timestamp",
+            &timestamp,
+        ];
+        cli.run_with(&produce, b"1\n").unwrap();
+    }
+    commit(&cli, "a-crashed", "2");
+    let mut connection = Connection::open(server.kafka).unwrap();
+    let mut commit_all = |group: String, offset| {
+        let partitions = (0..PARTITIONS).map(|index| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(if index == 0 { offset } else { 0 })
+        });
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(StrBytes::from("t").into())
+            .with_partitions(partitions.collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(group.into()))
+            .with_generation_id_or_member_epoch(-1)
+            .with_topics(vec![topic]);
+        let response = connection.call(8, &request).unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    };
+    commit_all("live".to_owned(), 1);
+    // These exceed the limit of measured offsets, and are further behind than the live group.
+    for number in 0..500 {
+        commit_all(format!("abandoned-{number}"), 0);
+    }
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(GroupId("live".into()))
+        .with_member_id("m".into())
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![StrBytes::from("t").into()]))
+        .with_topic_partitions(Some(Vec::new()));
+    assert_eq!(connection.call(1, &join).unwrap().error_code, 0);
+
+    let metric = |name: &str| server.metric(name).ok();
+    let without_lag = || metric("dlog_groups_without_lag").filter(|it| *it > 0.0);
+    assert_eq!(wait_for("a measurement", without_lag).ok(), Some(2.0));
+    for (name, expected) in [
+        (r#"dlog_group_lag_records{group="live"}"#, 2.0),
+        (r#"dlog_group_lag_records{group="a-crashed"}"#, 1.0),
+        ("dlog_groups_omitted", 400.0),
+    ] {
+        assert_eq!(metric(name), Some(expected), "{name}");
+    }
 }

@@ -10,7 +10,7 @@
 //! is a group before the gap of a recovery: each measurement reads a few headers to find the gap. Likewise, it reads the
 //! first due record of a share group with delays or running backoffs.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,9 @@ use dlog_broker_cluster::Purpose;
 use dlog_broker_context::BrokerState;
 use dlog_broker_context::lag::ahead::Position;
 use dlog_broker_context::lag::snapshot::{GroupLag, LagSnapshot, PartitionLag};
-use dlog_groups::GroupCoordinator;
+use dlog_broker_coordinators::coordinator::Shard;
+use dlog_broker_coordinators::groups::GroupKind;
+use dlog_groups::{GroupCoordinator, GroupFigures};
 use dlog_metadata::MetadataImage;
 use dlog_share::StateCoordinator;
 use futures_util::future::join_all;
@@ -124,35 +126,53 @@ fn earlier(known: &LagSnapshot) -> HashMap<Key<'_>, &PartitionLag> {
         .collect()
 }
 
-/// The groups that this node coordinates, with their committed offsets in topics that exist.
+/// The groups that this node coordinates, with their committed offsets in topics that exist. Consumer groups without members come
+/// last, so abandoned groups never displace live ones.
 fn gather(state: &BrokerState) -> LagSnapshot {
     let image = state.image();
     let (mut found, mut room) = (LagSnapshot::default(), MAX_OFFSETS);
     found.measured_ms = state.now_ms();
-    for shard in state.groups.here() {
-        for figures in shard.read(GroupCoordinator::figures) {
-            // The lock is taken for one group at a time, so that others can commit meanwhile.
-            let committed = shard.read(|groups| groups.committed(&figures.group_id, room + 1));
-            if committed.len() > room {
-                // Part of a lag would look as if the group had caught up.
-                found.left_out += 1;
-                continue;
-            }
-            room -= committed.len();
-            let partitions = committed.into_iter();
-            let partitions = partitions.filter_map(|(topic, partition, offset)| {
-                let topic_id = image.topic(&topic)?.id;
-                Some(PartitionLag::of(topic, topic_id, partition, offset))
-            });
-            found.groups.push(GroupLag {
-                group_id: figures.group_id,
-                membership: Some((figures.members, figures.epoch)),
-                partitions: partitions.collect(),
-            });
-        }
-    }
-    gather_shared(state, &image, room, &mut found);
+    let shards = state.groups.here();
+    let groups = shards.iter().flat_map(|shard| {
+        let groups = shard.read(GroupCoordinator::figures).into_iter();
+        groups.map(move |group| (shard, group))
+    });
+    let (live, empty): (Vec<_>, Vec<_>) = groups.partition(|(_, group)| group.members > 0);
+    gather_committed(&live, &image, &mut room, &mut found);
+    let live_ids = live.iter().map(|(_, group)| &*group.group_id).collect();
+    gather_shared(state, &image, &live_ids, &mut room, &mut found);
+    gather_committed(&empty, &image, &mut room, &mut found);
     found
+}
+
+/// Adds the groups whose committed offsets fit into `room`.
+fn gather_committed(
+    groups: &[(&Arc<Shard<GroupKind>>, GroupFigures)],
+    image: &MetadataImage,
+    room: &mut usize,
+    found: &mut LagSnapshot,
+) {
+    for (shard, group) in groups {
+        // The lock is taken for one group at a time, so that others can commit meanwhile.
+        let committed = shard.read(|groups| groups.committed(&group.group_id, *room + 1));
+        if committed.len() > *room {
+            // Part of a lag would look as if the group had caught up.
+            found.left_out += 1;
+            continue;
+        }
+        *room -= committed.len();
+        let partitions = committed.into_iter();
+        let partitions = partitions.filter_map(|(topic, partition, offset)| {
+            let topic_id = image.topic(&topic)?.id;
+            Some(PartitionLag::of(topic, topic_id, partition, offset))
+        });
+        found.groups.push(GroupLag {
+            group_id: group.group_id.clone(),
+            membership: Some((group.members, group.epoch)),
+            has_members: group.members > 0,
+            partitions: partitions.collect(),
+        });
+    }
 }
 
 /// Adds the share groups, with the partitions whose state this node keeps. Other nodes keep the rest of a group, so sums over all
@@ -160,7 +180,8 @@ fn gather(state: &BrokerState) -> LagSnapshot {
 fn gather_shared(
     state: &BrokerState,
     image: &MetadataImage,
-    mut room: usize,
+    live_ids: &HashSet<&str>,
+    room: &mut usize,
     found: &mut LagSnapshot,
 ) {
     let mut groups: BTreeMap<Arc<str>, Vec<PartitionLag>> = BTreeMap::new();
@@ -179,15 +200,18 @@ fn gather_shared(
             groups.entry(key.group).or_default().push(lag);
         }
     }
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_key(|(group_id, _)| !live_ids.contains(&**group_id));
     for (group_id, partitions) in groups {
         match room.checked_sub(partitions.len()) {
-            Some(left) => room = left,
+            Some(left) => *room = left,
             None => {
                 found.left_out += 1;
                 continue;
             }
         }
         found.groups.push(GroupLag {
+            has_members: live_ids.contains(&*group_id),
             group_id,
             membership: None,
             partitions,

@@ -222,6 +222,17 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind, and its lag is growing"
           runbook: docs/ALERTS.md#dloggroupfallsbehind
 
+      - alert: DlogGroupsOmitted
+        # The job dlog-partitions scrapes the groups that /metrics omits.
+        expr: >-
+          dlog_groups_without_lag > 0 or dlog_queue_omitted_groups > 0
+          or (dlog_groups_omitted > 0 unless on (instance) up{job="dlog-partitions"} == 1)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The metrics of {{ $labels.instance }} omit {{ $value }} groups, whose alerts cannot fire"
+          runbook: docs/ALERTS.md#dloggroupsomitted
+
       - alert: DlogQueueRecordIsOld
         expr: max by (job, group) (dlog_queue_oldest_unfinished_seconds) > 3600
         for: 5m

@@ -20,6 +20,8 @@ pub struct GroupLag {
     /// Number of members, and the generation or epoch, which rises with each rebalance. `None` for a share group: its members are
     /// known to the group coordinator, and its lag to share coordinators.
     pub membership: Option<(usize, i32)>,
+    /// Whether the group has members. For a share group, only the node of its group coordinator knows that.
+    pub has_members: bool,
     /// The partitions with a committed offset; for a share group, those with a start offset.
     pub partitions: Vec<PartitionLag>,
 }

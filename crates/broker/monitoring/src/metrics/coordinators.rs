@@ -16,7 +16,7 @@ use dlog_transactions::TransactionCoordinator;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 
-/// Maximum number of groups in `/metrics`: those that are furthest behind.
+/// Maximum number of groups in `/metrics`: the first ones of [`sorted`].
 pub(super) const MAX_GROUPS: usize = 100;
 
 const STATES: [GroupState; 7] = [
@@ -123,6 +123,12 @@ impl Coordinators {
             known.left_out,
         )?;
         let mut groups = sorted(&known);
+        encode::gauge(
+            encoder,
+            "groups_omitted",
+            "Groups whose lag is only in /metrics/partitions because /metrics is limited to 100 groups",
+            groups.len().saturating_sub(MAX_GROUPS),
+        )?;
         groups.truncate(MAX_GROUPS);
         encode_groups(encoder, &groups, state.now_ms())
     }
@@ -169,12 +175,23 @@ fn encode_states(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -> fm
     encode::gauge(encoder, "group_members", help, members)
 }
 
-/// The groups with committed offsets, those that are furthest behind first.
+/// The groups with committed offsets. Those with members come first, beginning with the one that is furthest behind. Of the others,
+/// those that fell behind most recently come first: their members may have crashed, whereas an old lag suggests an abandoned group.
 pub(super) fn sorted(known: &LagSnapshot) -> Vec<&GroupLag> {
     let with_offsets = known.groups.iter().filter(|one| !one.partitions.is_empty());
     let mut groups: Vec<_> = with_offsets.collect();
     // The sort is stable, so groups that are equally far behind keep their order.
-    groups.sort_by_key(|one| (one.since_ms().unwrap_or(i64::MAX), Reverse(one.records())));
+    groups.sort_by_cached_key(|one| {
+        let order = |since_ms: i64| {
+            if one.has_members {
+                since_ms
+            } else {
+                since_ms.saturating_neg()
+            }
+        };
+        let by_time = one.since_ms().map_or(i64::MAX, order);
+        (!one.has_members, by_time, Reverse(one.records()))
+    });
     groups
 }
 

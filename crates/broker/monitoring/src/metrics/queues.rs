@@ -56,10 +56,18 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
     groups.sort_by_key(|(_, it)| {
         Reverse((
             it.failing_letters,
+            // An abandoned group has a backlog too, but no member that locks records.
+            it.locked > 0,
             it.full_windows,
             it.unfinished + it.ready,
         ))
     });
+    encode::gauge(
+        encoder,
+        "queue_omitted_groups",
+        "Share groups without queue metrics because those are limited to 100 groups",
+        groups.len().saturating_sub(MAX_GROUPS),
+    )?;
     groups.truncate(MAX_GROUPS);
     for (name, help, value) in GAUGES {
         let values = groups
