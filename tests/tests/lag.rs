@@ -238,14 +238,13 @@ fn abandoned_groups_do_not_displace_a_group_with_members() {
         .with_topic_partitions(Some(Vec::new()));
     assert_eq!(connection.call(1, &join).unwrap().error_code, 0);
 
-    let metric = |name: &str| server.metric(name).ok();
-    let without_lag = || metric("dlog_groups_without_lag").filter(|it| *it > 0.0);
-    assert_eq!(wait_for("a measurement", without_lag).ok(), Some(2.0));
     for (name, expected) in [
         (r#"dlog_group_lag_records{group="live"}"#, 2.0),
         (r#"dlog_group_lag_records{group="a-crashed"}"#, 1.0),
+        ("dlog_groups_without_lag", 2.0),
         ("dlog_groups_omitted", 400.0),
     ] {
-        assert_eq!(metric(name), Some(expected), "{name}");
+        let is_expected = || (server.metric(name).ok() == Some(expected)).then_some(());
+        wait_for(name, is_expected).unwrap();
     }
 }
