@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::acl::{ANY_NAME, Acl, Acls, Operation, PatternType, Permission, Resource, ResourceType};
+use crate::dead_letter_topics::{Source, source_of};
 use crate::principal::{Caller, Principal};
 use crate::settings::AccessSettings;
 
@@ -37,6 +38,10 @@ pub enum DenyRule<'a> {
     NoAclAllows,
     /// CLUSTER_ACTION is for nodes; no ACL grants it.
     NodesOnly,
+    /// The resource is an automatic dead-letter topic, and the operation is denied on its source topic.
+    SourceTopic,
+    /// The resource is an automatic dead-letter topic whose name does not identify its source topic.
+    SuperUsersOnly,
 }
 
 impl<'a> Decision<'a> {
@@ -71,6 +76,12 @@ impl fmt::Display for Decision<'_> {
             Self::Denied(DenyRule::Acl(acl)) => write!(f, "denied by {acl}"),
             Self::Denied(DenyRule::NoAclAllows) => f.write_str("denied: no ACL allows it"),
             Self::Denied(DenyRule::NodesOnly) => f.write_str("denied: only nodes may do it"),
+            Self::Denied(DenyRule::SourceTopic) => f.write_str(
+                "denied: this dead-letter topic requires the same permission on its source topic",
+            ),
+            Self::Denied(DenyRule::SuperUsersOnly) => {
+                f.write_str("denied: only super users may access this dead-letter topic")
+            }
         }
     }
 }
@@ -78,7 +89,8 @@ impl fmt::Display for Decision<'_> {
 /// Decides whether a caller may do an operation on a resource.
 ///
 /// Nodes and super users may do everything. For all others, a matching DENY for the user or one of its groups wins over each
-/// ALLOW. Without an ALLOW the operation is denied.
+/// ALLOW. Without an ALLOW the operation is denied. An [automatic dead-letter topic](crate::dead_letter_topics) also requires the
+/// permission on its source topic.
 #[must_use]
 pub fn decide<'a>(
     acls: &'a Acls,
@@ -93,6 +105,30 @@ pub fn decide<'a>(
     if operation == Operation::ClusterAction {
         return Decision::Denied(DenyRule::NodesOnly);
     }
+    let decision = decide_by_acls(acls, settings, caller, operation, on);
+    if !decision.is_allowed() || on.resource_type != ResourceType::Topic {
+        return decision;
+    }
+    match source_of(on.name) {
+        None => decision,
+        Some(Source::Unnamed) => Decision::Denied(DenyRule::SuperUsersOnly),
+        Some(Source::Named(source)) => {
+            if decide(acls, settings, caller, operation, Resource::topic(source)).is_allowed() {
+                decision
+            } else {
+                Decision::Denied(DenyRule::SourceTopic)
+            }
+        }
+    }
+}
+
+fn decide_by_acls<'a>(
+    acls: &'a Acls,
+    settings: &AccessSettings,
+    caller: &Caller,
+    operation: Operation,
+    on: Resource<'_>,
+) -> Decision<'a> {
     let mut allow = None;
     for acl in acls.matching(caller, on) {
         if !acl.decides_on(caller, operation) {

@@ -25,6 +25,7 @@ pub mod act_for;
 pub mod address_limits;
 pub mod bucket;
 pub mod certificate;
+pub mod dead_letter_topics;
 mod decide;
 pub mod http;
 pub mod login;

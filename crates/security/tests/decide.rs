@@ -180,6 +180,32 @@ fn no_acl_makes_a_client_a_node() {
 }
 
 #[test]
+fn an_automatic_dead_letter_topic_also_requires_the_permission_on_its_source() {
+    let open = AccessSettings {
+        allow_everyone_if_no_acl_found: true,
+        ..settings()
+    };
+    #[rustfmt::skip]
+    let cases = [
+        ("allow read topic dlq.* User:a; allow read topic jobs User:a", "dlq.jobs.auto", true),
+        ("allow read topic dlq.* User:a; allow read topic jobs User:b", "dlq.jobs.auto", false),
+        ("allow read topic dlq.* User:a; allow write topic jobs User:a", "dlq.jobs.auto", false),
+        ("allow read topic dlq.* User:b; allow read topic jobs User:a", "dlq.jobs.auto", false),
+        ("allow read topic * User:a; deny read topic jobs User:a", "dlq.jobs.auto", false),
+        ("allow read topic * User:a; deny read topic jobs User:a", "dlq.dlq.jobs.auto.auto", false),
+        ("allow read topic jobs User:b", "dlq.jobs.auto", false),
+        ("allow read topic jobs User:b", "dlq.jobs", true),
+        ("allow read topic * User:a", "dlq.7.auto-id", false),
+    ];
+    for (rules, topic, expected) in cases {
+        let (acls, on) = (acls(rules), Resource::topic(topic));
+        let may = |user| decide(&acls, &open, &caller(user), Operation::Read, on).is_allowed();
+        assert_eq!(may("User:a"), expected, "{rules}: {topic}");
+        assert!(may("User:admin"));
+    }
+}
+
+#[test]
 fn resources_without_acls_can_be_open() {
     let acls = acls("allow read topic orders User:other; allow read topic pay* User:other");
     let open = AccessSettings {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use arc_swap::Guard;
 use dlog_metadata::{MetadataImage, schemas_topic};
 use dlog_security::acl::{Operation, Resource, ResourceType};
-use dlog_security::{AccessMode, AllowRule, Caller, Decision, Principal};
+use dlog_security::{AccessMode, AllowRule, Caller, Decision, DenyRule, Principal};
 use kafka_protocol::ResponseError;
 
 use crate::context::Context;
@@ -141,6 +141,11 @@ impl Rights<'_> {
                 "transactional id",
             ),
             _ => (ResponseError::ClusterAuthorizationFailed, "cluster"),
+        };
+        let what = match self.decide(operation, on) {
+            Decision::Denied(DenyRule::SourceTopic) => "source of the dead-letter topic",
+            Decision::Denied(DenyRule::SuperUsersOnly) => "topic, which is for super users only",
+            _ => what,
         };
         let principal = self.context.caller().principal();
         let message = format!("{principal} lacks the permission {operation} on the {what}");
