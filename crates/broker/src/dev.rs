@@ -25,6 +25,11 @@ pub const DEFAULTS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
+    // Share groups behave as in Kafka.
+    ("dlog.share.auto.dead.letters.enable", "false"),
+    ("dlog.share.isolation.level", "read_uncommitted"),
+    ("dlog.share.retention.extension.ms", "0"),
+    ("dlog.share.retry.backoff.ms", "0"),
     // The disks of laptops are often nearly full.
     ("dlog.disk.alert.percent", "100"),
     ("dlog.disk.throttle.percent", "100"),

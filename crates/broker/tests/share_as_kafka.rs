@@ -6,7 +6,7 @@ use crate::common;
 
 use std::fmt::Write as _;
 
-use common::{Client, TEST_TIMEOUT, batch, start, text, topic_name};
+use common::{Client, TEST_TIMEOUT, batch, start_with, text, topic_name};
 use kafka_protocol::messages::alter_share_group_offsets_request as alter;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use kafka_protocol::messages::delete_share_group_offsets_request as delete;
@@ -26,6 +26,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
+
+fn set_kafka_defaults(config: &mut dlog_broker::BrokerConfig) {
+    config.set("dlog.share.auto.dead.letters.enable", "false");
+    config.set("dlog.share.isolation.level", "read_uncommitted");
+    config.set("dlog.share.retry.backoff.ms", "0");
+}
 
 fn group_id(id: &str) -> GroupId {
     GroupId(text(id))
@@ -570,7 +576,7 @@ async fn unusual_requests_are_answered_as_kafka_does() {
     let elsewhere = std::env::var("DLOG_TEST_KAFKA").ok();
     let server = match elsewhere {
         Some(_) => None,
-        None => Some(start().await),
+        None => Some(start_with(set_kafka_defaults).await),
     };
     let mut client = match (&server, &elsewhere) {
         (Some(server), _) => server.client().await,

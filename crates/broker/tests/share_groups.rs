@@ -32,6 +32,9 @@ pub const REJECT: i8 = 3;
 /// Members get as many records as they request, as in Kafka. `queues::workers` tests the default.
 pub const FULL_FETCHES: (&str, &str) = ("dlog.share.fetch.adaptive.enable", "false");
 
+/// A released record is available immediately, as in Kafka. `queues::automatic` tests the default.
+pub const NO_BACKOFF: (&str, &str) = ("dlog.share.retry.backoff.ms", "0");
+
 pub async fn initialize(client: &mut Client, topic: Uuid, state_epoch: i32, start: i64) -> i16 {
     let partition = initialize::PartitionData::default()
         .with_partition(0)
@@ -160,6 +163,7 @@ async fn ten_records(server: &Server) -> (Client, Uuid) {
     }
     assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
     set(&mut client, FULL_FETCHES.0, FULL_FETCHES.1).await;
+    set(&mut client, NO_BACKOFF.0, NO_BACKOFF.1).await;
     (client, topic)
 }
 
@@ -506,12 +510,11 @@ pub fn transaction(server: &Server, producer_id: i64, sequence: i32, value: &str
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_of_aborted_transactions_are_left_out_when_asked() {
+async fn records_of_aborted_transactions_are_left_out_by_default() {
     let server = start().await;
     let mut client = server.client().await;
     let topic = client.topic("jobs").await;
     assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
-    set(&mut client, "share.isolation.level", "read_committed").await;
     set(&mut client, FULL_FETCHES.0, FULL_FETCHES.1).await;
     client.produce("jobs", 0, batch(&["plain"])).await;
     transaction(&server, 7, 0, "aborted", false);

@@ -23,7 +23,7 @@ use crate::restore::Restore;
 use crate::tiering::TieringChange;
 
 /// Newest version of the encoding that this release can read.
-pub const ENCODING_VERSION: u32 = 14;
+pub const ENCODING_VERSION: u32 = 15;
 
 /// The newest version to which [`LevelRaised`](MetadataRecord::LevelRaised) raises a cluster. Records of [`SECURITY_VERSION`] do
 /// without, so that a cluster that has none of them can go back to an older release.
@@ -77,6 +77,10 @@ pub(crate) const DELETION_PROTECTION_VERSION: u32 = 14;
 /// The first version whose nodes obey commit rules. The rule of [`SECURITY_VERSION`] applies to `dlog.commit=quorum`.
 #[doc(hidden)]
 pub const QUORUM_VERSION: u32 = 14;
+
+/// The first version whose nodes apply the ACLs of a topic to its automatic dead-letter topic, and report the unfinished records of
+/// share groups for retention. It has no records of its own, so it does not prevent a downgrade.
+pub const KEPT_JOBS_VERSION: u32 = 15;
 
 /// The address of a broker for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

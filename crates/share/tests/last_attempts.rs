@@ -36,6 +36,7 @@ impl Queue {
             max_backoff_ms: 0,
             max_delay_ms: 1_000,
             has_dead_letters: true,
+            rejects_invalid_delays: true,
         };
         let time = Time {
             monotonic_ms: 0,

@@ -77,7 +77,7 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut random = SplitMix(seed);
-        let rules = Rules {
+        let mut rules = Rules {
             limits: ShareLimits {
                 max_deliveries: 1 + random.below(6) as u16,
                 lock_ms: 50 + random.below(100) as i64,
@@ -89,7 +89,9 @@ impl Run {
             max_backoff_ms: 300,
             max_delay_ms: 400,
             has_dead_letters: random.chance(70),
+            rejects_invalid_delays: false,
         };
+        rules.rejects_invalid_delays = rules.has_dead_letters && random.chance(60);
         let reading = READINGS[random.index(3)];
         Self {
             changes: random.chance(25),
@@ -277,7 +279,9 @@ impl Run {
         if let (Delay::Until(at_ms), Kind::Records) = (record.delay, kind) {
             let left_ms = at_ms - time(self.now_ms).wall_ms;
             // A distant time is delivered at once, so it may come again when it is no longer distant.
-            assert!(left_ms <= 0 || !self.rules.has_dead_letters && left_ms + self.now_ms > 400);
+            assert!(
+                left_ms <= 0 || !self.rules.rejects_invalid_delays && left_ms + self.now_ms > 400
+            );
         }
         let same_batch = self
             .log

@@ -78,8 +78,8 @@ pub use journal::{
 pub use log::{
     Acknowledged, AppendMode, Appended, BatchSpan, Committed, CommittedAppend, Conditional, Cut,
     Listener, LocalRetention, Log, LogCore, LogEvent, LogSlice, NewRecord, OffloadedPrefix,
-    OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport, RetentionReport, Role,
-    SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
+    OffloadedSegment, Overdue, ReadLimit, Records, RecoveryReport, RetentionHold, RetentionReport,
+    Role, SliceBytes, TimestampOffset, Truncation, UnpackedTimes,
 };
 #[doc(hidden)]
 pub use log::{integrity, layout};

@@ -182,9 +182,13 @@ fn retention_deletes_offloaded_segments_first_and_local_retention_ignores_them()
         ..config()
     })
     .unwrap();
-    log.apply_retention_with(&[], 0).unwrap();
+    log.apply_retention_with(&[], None, 0).unwrap();
     assert_eq!(log.log_start_offset(), 0, "their sizes are unknown");
-    log.apply_retention_with(&offloaded, 0).unwrap();
+    let hold_all = Some(dlog_storage::RetentionHold {
+        from_offset: 0,
+        extension_ms: i64::MAX,
+    });
+    log.apply_retention_with(&offloaded, hold_all, 0).unwrap();
     assert_eq!(log.log_start_offset(), 4);
 
     log.set_config(LogConfig {
@@ -192,12 +196,19 @@ fn retention_deletes_offloaded_segments_first_and_local_retention_ignores_them()
         ..config()
     })
     .unwrap();
-    log.apply_retention_with(&offloaded, 108).unwrap();
+    let hold = Some(dlog_storage::RetentionHold {
+        from_offset: 7,
+        extension_ms: 10,
+    });
+    log.apply_retention_with(&offloaded, hold, 117).unwrap();
+    assert_eq!(log.log_start_offset(), 4, "the hold delays 4..8");
+    log.apply_retention_with(&offloaded, None, 108).unwrap();
     assert_eq!(
         (log.log_start_offset(), log.local_start_offset()),
         (8, local_start)
     );
-    log.apply_retention_with(&[], 100 + local_start).unwrap();
+    log.apply_retention_with(&[], None, 100 + local_start)
+        .unwrap();
     assert_eq!(
         (log.log_start_offset(), log.has_offloaded()),
         (local_start, false)

@@ -148,6 +148,10 @@ final class Trial {
         String value = letter.value() != null && letter.value().length() > 20 ? letter.value().length() + " bytes" : letter.value();
         StringBuilder text = new StringBuilder("key=" + letter.key() + ", value=" + value);
         for (Header header : letter.headers()) {
+            // Only dlog writes these two, and their values differ in each run.
+            if (List.of("__dlq.errors.topic.id", "__dlq.errors.timestamp").contains(header.key())) {
+                continue;
+            }
             text.append(", ").append(header.key()).append('=').append(new String(header.value(), UTF_8));
         }
         return text.toString();

@@ -124,14 +124,14 @@ fn a_group_follows_the_settings_that_were_not_changed_here() {
     let target = Node::start();
     source.run("topic create t");
     let [isolation, lock] = ["share.isolation.level", "share.record.lock.duration.ms"];
-    set(&source, GROUP, isolation, Some("read_committed"));
+    set(&source, GROUP, isolation, Some("read_uncommitted"));
     set(&source, GROUP, lock, Some("20000"));
     set(&source, GROUP, "share.delivery.count.limit", Some("20"));
     target.run(&create_from(&source));
-    await_value(&target, GROUP, isolation, "read_committed");
+    await_value(&target, GROUP, isolation, "read_uncommitted");
     set(&target, GROUP, lock, Some("25000"));
     set(&source, GROUP, isolation, None);
-    await_value(&target, GROUP, isolation, "read_uncommitted");
+    await_value(&target, GROUP, isolation, "read_committed");
     assert_eq!(value(&target, GROUP, lock), "25000");
     target.await_checks(
         "",

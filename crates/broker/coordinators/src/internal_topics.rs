@@ -16,6 +16,7 @@ use kafka_protocol::ResponseError;
 
 use crate::coordinator::Kind;
 use crate::groups::GroupKind;
+use crate::share::dead_letters::automatic;
 use crate::share::store::ShareStateKind;
 use crate::state::CoordinatorState;
 use crate::transactions::TransactionKind;
@@ -114,10 +115,11 @@ fn template(state: &CoordinatorState, name: &str) -> Option<NewTopic> {
     }
 }
 
-/// An internal topic with the settings that its coordinator needs, except those that the request sets. Other topics stay as they
-/// are.
+/// An internal topic or an automatic dead-letter topic with the settings that it needs, except those that the request sets. Other
+/// topics stay as they are.
 pub fn completed<'a>(state: &CoordinatorState, new: &'a NewTopic) -> Cow<'a, NewTopic> {
-    let Some(template) = template(state, &new.name) else {
+    let of_dead_letters = || automatic::template(&state.image(), &new.name);
+    let Some(template) = template(state, &new.name).or_else(of_dead_letters) else {
         return Cow::Borrowed(new);
     };
     let mut new = new.clone();

@@ -13,6 +13,7 @@ use dlog_broker_node::partitions::{
     FlushedPartitions, HostedTopic, Opener, Partition, PartitionAlerts, Partitions, TopicRef,
     Uncommitted,
 };
+use dlog_broker_node::queue_backlog::QueueBacklog;
 use dlog_broker_node::state::UpkeepWork;
 use dlog_broker_uploads::Remote;
 use dlog_metadata::configs::group::GroupValues;
@@ -109,6 +110,7 @@ impl HostState {
             expiry_clock: ExpiryClock::open(&*env.disk, &config.data_dir, cluster.clock.clone()),
             runtime,
             guard: DiskGuard::default(),
+            queue_backlog: QueueBacklog::default(),
             metrics,
             upkeep,
             stopping: cluster.stopping.clone(),

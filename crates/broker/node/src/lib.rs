@@ -5,6 +5,7 @@
 //! * [`partitions`] opens the local partitions, finds them without a lock, and holds the role of this node in each.
 //! * [`disk_space`], [`disk_watch`] and [`disk_faults`] watch the free space, the latency and the errors of the disk.
 //! * [`cluster_clock`] outvotes a wrong clock, and [`expiry_clock`] protects deletion by age from clock jumps.
+//! * [`queue_backlog`] tells retention which records share groups have not finished.
 //! * [`run_history`] detects a restored data directory.
 //! * [`certificates`] loads and rotates TLS certificates. The remaining modules are small helpers.
 //! * [`tiering`] contains the rules of tiered storage as pure functions. `dlog-broker-uploads` performs the I/O.
@@ -30,6 +31,7 @@ pub mod loggers;
 pub mod metrics;
 pub mod mounted_credentials;
 pub mod partitions;
+pub mod queue_backlog;
 pub mod request_id;
 pub mod run_history;
 pub mod settings;

@@ -24,6 +24,7 @@ use crate::disk_space::{DiskGuard, Limits, Refused};
 use crate::expiry_clock::{Bounds, ExpiryClock};
 use crate::identity::Identity;
 use crate::metrics::Metrics;
+use crate::queue_backlog::QueueBacklog;
 use crate::settings::{CurrentSettings, Settings};
 
 /// Work for the upkeep thread.
@@ -60,6 +61,8 @@ pub struct NodeState {
     pub runtime: Handle,
     /// Keeps producers from filling the disk.
     pub guard: DiskGuard,
+    /// The records that retention by time must wait for.
+    pub queue_backlog: QueueBacklog,
     /// Counters.
     pub metrics: Arc<Metrics>,
     /// Wakes the upkeep thread.

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, GroupId, ShareGroupHeartbeatR
 use super::{GROUP_RESOURCE, NOTHING, next, take};
 use crate::common::nodes::Nodes;
 use crate::common::{self, batch, topic_name};
-use crate::share_groups::{ACCEPT, FULL_FETCHES, GROUP, Member, RELEASE};
+use crate::share_groups::{ACCEPT, FULL_FETCHES, GROUP, Member, NO_BACKOFF, RELEASE};
 
 const TOPICS: [&str; 2] = ["a", "b"];
 
@@ -23,6 +23,7 @@ async fn start() -> Nodes {
         ("share.auto.offset.reset", "earliest"),
         ("share.delivery.count.limit", "2"),
         FULL_FETCHES,
+        NO_BACKOFF,
     ];
     client
         .try_alter(GROUP_RESOURCE, GROUP, &settings)

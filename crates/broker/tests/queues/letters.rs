@@ -2,7 +2,7 @@
 
 use dlog_storage::record::Record;
 
-use super::{COPY, DELAY, NOTHING, ORDER, Queue, TARGET, about, next, records, take};
+use super::{COPY, DELAY, DISCARD, NOTHING, ORDER, Queue, TARGET, about, next, records, take};
 use crate::common::{self, now_ms, start_with};
 use crate::copies::TOPIC;
 use crate::share_groups::{ACCEPT, REJECT, RELEASE, initialize, transaction};
@@ -66,7 +66,7 @@ async fn a_rejection_and_the_delivery_limit_give_letters() {
     assert!(
         letters
             .iter()
-            .all(|it| (&it.key, &it.value, it.headers.len()) == (&None, &None, 6))
+            .all(|it| (&it.key, &it.value, it.headers.len()) == (&None, &None, 8))
     );
 }
 
@@ -88,7 +88,7 @@ async fn a_letter_has_a_copy_if_its_topic_takes_it() {
         );
         assert_eq!(
             (&letter.headers[..1], letter.headers.len()),
-            (&original.headers[..], 7)
+            (&original.headers[..], 9)
         );
         assert!(about(letter, "message").contains("delay header"));
     }
@@ -129,7 +129,7 @@ async fn a_letter_waits_for_its_topic_through_a_restart_without_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_letter_repeats_no_other_and_clearing_the_topic_gives_it_up() {
-    let mut queue = Queue::start(&[TARGET, COPY]).await;
+    let mut queue = Queue::start(&[TARGET, COPY, DISCARD]).await;
     queue.create_target(TARGET.1).await;
     queue
         .client

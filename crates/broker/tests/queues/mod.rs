@@ -1,11 +1,13 @@
 //! Queues over the wire: share groups with dead letters, backoff, order per key and delays.
 #![allow(clippy::unwrap_used, reason = "a test may fail that way")]
 
+mod automatic;
 mod damage;
 mod leaders;
 mod letters;
 mod monitoring;
 mod order;
+mod retention;
 mod settings;
 mod workers;
 
@@ -15,13 +17,14 @@ use uuid::Uuid;
 
 use crate::common::{self, Client, Server, now_ms};
 use crate::copies::TOPIC;
-use crate::share_groups::{FULL_FETCHES, GROUP, Member, initialize, ranges};
+use crate::share_groups::{FULL_FETCHES, GROUP, Member, NO_BACKOFF, initialize, ranges};
 
 /// Kafka's number for groups among the resources with settings.
 const GROUP_RESOURCE: i8 = 32;
 
 const TARGET: (&str, &str) = ("errors.deadletterqueue.topic.name", "dlq.jobs");
 const COPY: (&str, &str) = ("errors.deadletterqueue.copy.record.enable", "true");
+const DISCARD: (&str, &str) = ("dlog.share.auto.dead.letters.enable", "false");
 const ORDER: (&str, &str) = ("dlog.share.order", "key");
 const DELAY: (&str, &str) = ("dlog.share.delay.header", "due");
 
@@ -44,16 +47,21 @@ impl Queue {
     }
 
     async fn with_only(server: Server, settings: &[(&str, &str)]) -> Self {
+        let mut queue = Self::with_defaults(server).await;
+        assert_eq!(queue.configure(&[NO_BACKOFF]).await, Ok(()));
+        assert_eq!(queue.configure(settings).await, Ok(()));
+        queue
+    }
+
+    async fn with_defaults(server: Server) -> Self {
         let mut client = server.client().await;
         let topic = client.topic("jobs").await;
         assert_eq!(initialize(&mut client, topic, 0, 0).await, 0);
-        let mut queue = Self {
+        Self {
             server,
             client,
             topic,
-        };
-        assert_eq!(queue.configure(settings).await, Ok(()));
-        queue
+        }
     }
 
     async fn configure(&mut self, settings: &[(&str, &str)]) -> Result<(), (i16, String)> {
@@ -112,18 +120,14 @@ impl Queue {
 
     /// Waits for this number of letters, and returns all.
     async fn letters(&mut self, count: i64) -> Vec<Record> {
+        self.letters_in(TARGET.1, count).await
+    }
+
+    async fn letters_in(&mut self, topic: &str, count: i64) -> Vec<Record> {
         let partitions = &self.server.broker.state().partitions;
-        let end = || {
-            Some(
-                partitions
-                    .partition(TARGET.1, 0)?
-                    .log()
-                    .ok()?
-                    .high_watermark(),
-            )
-        };
+        let end = || Some(partitions.partition(topic, 0)?.log().ok()?.high_watermark());
         common::until("the letters", || end() >= Some(count)).await;
-        records(self.client.fetch(TARGET.1, 0, 0).await)
+        records(self.client.fetch(topic, 0, 0).await)
     }
 
     fn metrics(&self) -> String {

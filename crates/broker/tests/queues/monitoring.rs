@@ -60,6 +60,9 @@ async fn a_missing_dead_letter_topic_and_a_short_retention_cause_warnings() {
         .client
         .alter(TOPIC, "jobs", "retention.ms", "3600000")
         .await;
+    assert_eq!(warnings(&queue).await, [""; 0], "retention waits");
+    let eight_days = ("dlog.share.delay.max.ms", "691200000");
+    queue.configure(&[eight_days]).await.unwrap();
     let found = warnings(&queue).await;
     assert!(
         matches!(&found[..], [it] if it.contains("retention.ms (3600000)")),

@@ -8,7 +8,7 @@ use dlog_storage::AppendMode;
 use dlog_storage::record::{BatchBuilder, Compression, crc32c};
 use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
 
-use super::{DELAY, NOTHING, ORDER, Queue, next, records, take};
+use super::{DELAY, DISCARD, NOTHING, ORDER, Queue, next, records, take};
 use crate::common::bucket::ask;
 use crate::common::{TEST_TIMEOUT, now_ms, start_with, topic_name};
 use crate::copies::TOPIC;
@@ -16,7 +16,7 @@ use crate::share_groups::{ACCEPT, GROUP, REJECT, RELEASE, transaction};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_first_record_of_each_key_is_delivered_and_sent() {
-    let mut queue = Queue::start(&[ORDER]).await;
+    let mut queue = Queue::start(&[ORDER, DISCARD]).await;
     queue.produce("aab--ab").await;
     let mut member = queue.member("a").await;
     let sent = records(member.fetch(500, &[]).await.records.unwrap());

@@ -21,6 +21,7 @@ async fn a_wrong_setting_is_refused_with_its_range() {
             "from 0 to 31622400000",
         ),
         (("dlog.share.retry.backoff.ms", "900001"), "0 to 900000"),
+        (("share.release.backoff.mode", "linear"), "OFF, FIXED"),
         (("dlog.share.delay.max.ms", "-1"), "from 0 to"),
         ((TARGET.0, "letters"), "must begin with 'dlq.'"),
         ((TARGET.0, "dlq.a b"), "Topic name is invalid"),
@@ -74,7 +75,7 @@ async fn letters_need_the_rights_of_their_author() {
     assert!(
         letters
             .iter()
-            .all(|it| (&it.key, &it.value, it.headers.len()) == (&None, &None, 6))
+            .all(|it| (&it.key, &it.value, it.headers.len()) == (&None, &None, 8))
     );
 }
 
@@ -92,6 +93,10 @@ async fn a_topic_that_an_older_release_stored_is_inactive_until_it_is_set_again(
     let mut member = queue.member("a").await;
     assert_eq!(next(&mut member).await, [0, 1]);
     assert_eq!(member.says(&[(0, 0, REJECT)]).await, 0);
+    queue.letters_in("dlq.jobs.auto", 1).await;
+    queue
+        .until_metric("dlog_queue_unfinished_records{group=\"workers\"} 1")
+        .await;
     queue.configure(&[TARGET]).await.unwrap();
     assert_eq!(member.says(&[(1, 1, REJECT)]).await, 0);
     assert_eq!(about(&queue.letters(1).await[0], "offset"), "1");

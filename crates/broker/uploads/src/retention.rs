@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use dlog_broker_cluster::message::uploads::TieredPartition;
 use dlog_broker_node::partitions::{HostedTopic, Partition, Tiering};
+use dlog_broker_node::queue_backlog::STATE_TOPIC;
 use dlog_remote::Manifest;
-use dlog_storage::{Log, OffloadedSegment, Overdue, RetentionReport, Role, StorageError};
+use dlog_storage::{
+    Log, OffloadedSegment, Overdue, RetentionHold, RetentionReport, Role, StorageError,
+};
 use dlog_view::figures::TopicFigures;
 use uuid::Uuid;
 
@@ -159,6 +162,25 @@ impl Remote {
         Ok(overdue)
     }
 
+    /// The records of a partition that share groups have not finished, unless the disk needs their space.
+    fn queue_hold(&self, partition: &Partition, log: &Log) -> Option<RetentionHold> {
+        let extension_ms = self
+            .node
+            .settings()
+            .upkeep
+            .dlog_share_retention_extension_ms;
+        let has_groups = self.cluster.image().topic(STATE_TOPIC).is_some();
+        if !has_groups || extension_ms == 0 || self.node.guard.level().needs_space() {
+            return None;
+        }
+        let from_offset = self.node.queue_backlog.first_unfinished(partition.key())?;
+        let expires = log.config().retention_ms.is_some();
+        expires.then_some(RetentionHold {
+            from_offset,
+            extension_ms,
+        })
+    }
+
     /// Applies the total retention to a log. On the leader of a tiered partition it also finds the segments that are past the local
     /// retention; the next change of the manifest offloads them. Waits for the disk.
     pub fn apply_retention(
@@ -179,14 +201,16 @@ impl Remote {
             (self.led(partition).zip(offloaded.as_ref())).is_some_and(|(led, offloaded)| {
                 self.correct_ages(&led, &offloaded.manifest, &mut segments, expiry_ms)
             });
-        let mut report = log.apply_retention_with(&segments, expiry_ms)?;
+        let hold = self.queue_hold(partition, log);
+        let mut report = log.apply_retention_with(&segments, hold, expiry_ms)?;
+        let is_held = hold.is_some_and(|it| it.from_offset < log.log_end_offset());
         let overdue = self.overdue(partition, log, now_ms)?;
         if let Some(led) = self.led(partition) {
             led.state.lock().overdue = overdue;
         }
         let lacks_manifest = partition.leads() && log.has_offloaded() && offloaded.is_none();
-        let again_ms =
-            (overdue.bytes > 0 || lacks_manifest || lacks_age || is_paused).then_some(now_ms);
+        let again_ms = (overdue.bytes > 0 || lacks_manifest || lacks_age || is_paused || is_held)
+            .then_some(now_ms);
         report.next_ms = [report.next_ms, overdue.next_ms, again_ms]
             .into_iter()
             .flatten()

@@ -5,6 +5,7 @@
 
 mod check;
 pub mod queue;
+mod release_backoff;
 mod share_start;
 mod streams;
 
@@ -16,6 +17,7 @@ use super::typed::settings;
 use super::{Check, ConfigDef, ConfigKind, Section, Served, Update};
 
 pub use check::GroupSettings;
+pub use release_backoff::ReleaseBackoffValues;
 pub use share_start::ShareStart;
 pub use streams::StreamsValues;
 
@@ -65,6 +67,7 @@ pub static GROUP_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
     let mut all = [
         GroupValues::DEFS,
         queue::QueueValues::DEFS,
+        ReleaseBackoffValues::DEFS,
         StreamsValues::DEFS,
         UNSERVED,
     ]
@@ -93,14 +96,14 @@ settings! {
     /// by_duration:PnDTnHnMn.nS before now.
     share_auto_offset_reset: ShareStart = ("share.auto.offset.reset", Some("latest"), By(share_start::check), None);
 
-    /// Maximum number of delivery attempts before a share group discards a record.
+    /// Maximum number of delivery attempts before a record of a share group becomes a dead letter.
     share_delivery_count_limit: i32 = ("share.delivery.count.limit", Some("5"), AtLeast(1), Some("group.share.delivery.count.limit"));
 
     /// Heartbeat interval of share group members, in ms.
     share_heartbeat_interval_ms: i32 = ("share.heartbeat.interval.ms", Some("5000"), AtLeast(1), Some("group.share.heartbeat.interval.ms"));
 
-    /// Whether a share group gets records of open and aborted transactions.
-    share_isolation_level: String = ("share.isolation.level", Some("read_uncommitted"), OneOf(&["read_committed", "read_uncommitted"]), None);
+    /// With `read_uncommitted`, a share group also gets the records of open and aborted transactions.
+    share_isolation_level: String = ("share.isolation.level", Some("read_committed"), OneOf(&["read_committed", "read_uncommitted"]), Some("dlog.share.isolation.level"));
 
     /// Maximum records of a partition that a share group may lock at the same time.
     share_partition_max_record_locks: i32 = ("share.partition.max.record.locks", Some("2000"), AtLeast(100), Some("group.share.partition.max.record.locks"));

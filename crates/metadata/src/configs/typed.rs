@@ -212,6 +212,7 @@ mod tests {
             TopicValues::rows(),
             GroupValues::rows(),
             crate::configs::group::queue::QueueValues::rows(),
+            crate::configs::group::ReleaseBackoffValues::rows(),
             DeadLetterValues::rows(),
             crate::configs::group::StreamsValues::rows(),
             StreamsLimitValues::rows(),

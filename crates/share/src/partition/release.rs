@@ -16,7 +16,7 @@ pub(super) fn given_up(cause: Cause, rules: &Rules) -> Outcome {
     if rules.has_dead_letters {
         Outcome::Archiving(cause)
     } else {
-        Outcome::Done
+        Outcome::Discarded
     }
 }
 

@@ -39,6 +39,8 @@ pub struct Rules {
     pub max_delay_ms: i64,
     /// Whether a record that is given up gets a dead letter.
     pub has_dead_letters: bool,
+    /// Whether a record with an invalid or excessive delay is given up. Otherwise it is delivered immediately.
+    pub rejects_invalid_delays: bool,
 }
 
 impl Rules {

@@ -33,6 +33,8 @@ pub(super) enum Outcome {
     Archiving(Cause),
     /// They are finished.
     Done,
+    /// They are finished without having been accepted, and get no dead letter.
+    Discarded,
 }
 
 /// A change that takes effect when it is stored.
@@ -80,7 +82,7 @@ impl RunState {
 
     /// Whether it is finished as soon as its write succeeds.
     pub(super) fn is_finishing(&self) -> bool {
-        matches!(self, Self::Changing(change) if change.to == Outcome::Done)
+        matches!(self, Self::Changing(change) if matches!(change.to, Outcome::Done | Outcome::Discarded))
     }
 
     /// Whether it is finished or finishing.

@@ -139,7 +139,7 @@ impl SharePartition {
             Ok(Some(at_ms)) => self.change(offset, offset, |run| {
                 run.state = RunState::Waiting(Due::Delay(at_ms));
             }),
-            Err(cause) if rules.has_dead_letters => {
+            Err(cause) if rules.rejects_invalid_delays => {
                 self.begin_change(offset, offset, |_| given_up(cause, rules));
             }
             Ok(None) | Err(_) => index.refresh(&self.runs, offset, offset),

@@ -36,6 +36,10 @@ pub struct Events {
     pub expired_locks: i64,
     /// They were delivered again.
     pub redeliveries: i64,
+    /// Their dead letters were written. The writer of the dead letters counts them.
+    pub dead_letters: i64,
+    /// They were given up without a dead letter.
+    pub discarded: i64,
 }
 
 impl std::ops::AddAssign for Events {
@@ -43,6 +47,8 @@ impl std::ops::AddAssign for Events {
         self.deleted = self.deleted.saturating_add(other.deleted);
         self.expired_locks = self.expired_locks.saturating_add(other.expired_locks);
         self.redeliveries = self.redeliveries.saturating_add(other.redeliveries);
+        self.dead_letters = self.dead_letters.saturating_add(other.dead_letters);
+        self.discarded = self.discarded.saturating_add(other.discarded);
     }
 }
 

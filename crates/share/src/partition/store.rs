@@ -115,6 +115,9 @@ impl SharePartition {
             |state: &RunState| matches!(state, RunState::Changing(it) if it.write == Some(number));
         for (first, last) in self.writes.open.remove(&number).unwrap_or_default() {
             for (first, last) in self.runs.find(first, last, is_of_write) {
+                if is_stored {
+                    self.count_discarded(first, last);
+                }
                 let mut is_repeated = false;
                 self.change(first, last, |run| {
                     if is_stored {
@@ -131,6 +134,13 @@ impl SharePartition {
         }
         self.advance();
     }
+
+    fn count_discarded(&mut self, first: i64, last: i64) {
+        let is_discarded = |state: &RunState| matches!(state, RunState::Changing(it) if it.to == Outcome::Discarded);
+        for (first, last) in self.runs.find(first, last, is_discarded) {
+            self.events.discarded += last - first + 1;
+        }
+    }
 }
 
 fn stored_as(outcome: Outcome, deliveries: u16) -> Delivered {
@@ -140,7 +150,7 @@ fn stored_as(outcome: Outcome, deliveries: u16) -> Delivered {
             ..Delivered::new(DeliveryState::Available, deliveries)
         },
         Outcome::Archiving(cause) => Delivered::new(DeliveryState::Archiving(cause), deliveries),
-        Outcome::Done => Delivered::FINISHED,
+        Outcome::Done | Outcome::Discarded => Delivered::FINISHED,
     }
 }
 
@@ -152,7 +162,7 @@ fn commit(run: &mut Run) {
         Outcome::Available(None) => RunState::Available,
         Outcome::Available(Some(retry)) => RunState::Waiting(Due::Backoff(retry.monotonic_ms)),
         Outcome::Archiving(cause) => RunState::Archiving(cause),
-        Outcome::Done => return run.finish(),
+        Outcome::Done | Outcome::Discarded => return run.finish(),
     };
 }
 

@@ -288,6 +288,11 @@ impl StateCoordinator {
             .collect()
     }
 
+    /// Whether it has loaded its records, and has not resigned.
+    pub fn is_active(&self) -> bool {
+        self.phase == Phase::Active
+    }
+
     /// The share-partitions in which records wait for their dead letters, among those of the groups that `is_wanted` selects.
     pub fn with_letters(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ShareKey> {
         let has_letters = |entry: &Entry| entry.stored().is_some_and(|it| it.batches.has_letters());

@@ -43,11 +43,13 @@ impl ShareGroup {
         })
     }
 
-    /// Configures the group to start at the first record, with enough delivery attempts that it gives up no record.
+    /// Configures the group to receive every record without a backoff, with enough delivery attempts that it gives up no record.
     pub async fn set_up(&self, shared: &Shared) {
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("share.delivery.count.limit", "10"),
+            ("share.isolation.level", "read_uncommitted"),
+            ("share.release.backoff.mode", "off"),
         ];
         configure(shared, self.name, &settings).await;
     }

@@ -106,7 +106,7 @@ pub use report::{RecoveryReport, Truncation};
 pub use spans::BatchSpan;
 pub use timeline::UnpackedTimes;
 pub use transactions::Committed;
-pub use trim::RetentionReport;
+pub use trim::{RetentionHold, RetentionReport};
 pub use writer::Role;
 
 pub(crate) use snapshots::read_snapshot;

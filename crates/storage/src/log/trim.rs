@@ -35,6 +35,15 @@ pub struct RetentionReport {
     pub is_unfinished: bool,
 }
 
+/// Records that expire later than their retention time says. The size limit of the log still applies to them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetentionHold {
+    /// The first of these records. All later ones are included.
+    pub from_offset: i64,
+    /// How much later they expire, in ms.
+    pub extension_ms: i64,
+}
+
 /// What a run of retention has learned about the unchecked segments.
 struct Ages {
     rules: TimeRules,
@@ -100,9 +109,9 @@ impl LogCore {
     /// # Errors
     /// An I/O error; what was not removed is tried again by the next run.
     pub fn apply_retention(&self, now_ms: i64) -> Result<RetentionReport> {
-        let mut report = self.apply_retention_with(&[], now_ms)?;
+        let mut report = self.apply_retention_with(&[], None, now_ms)?;
         while report.is_unfinished {
-            let next = self.apply_retention_with(&[], now_ms)?;
+            let next = self.apply_retention_with(&[], None, now_ms)?;
             report = RetentionReport {
                 segments: report.segments + next.segments,
                 bytes: report.bytes + next.bytes,
@@ -120,6 +129,7 @@ impl LogCore {
     pub fn apply_retention_with(
         &self,
         offloaded: &[OffloadedSegment],
+        hold: Option<RetentionHold>,
         now_ms: i64,
     ) -> Result<RetentionReport> {
         let is_settled = match self.checkpoint_if_idle() {
@@ -137,7 +147,7 @@ impl LogCore {
                 let ages = self.decode_ages(offloaded, now_ms)?;
                 RetentionReport {
                     is_unfinished: ages.is_unfinished,
-                    ..self.delete_expired(offloaded, &ages, now_ms)?
+                    ..self.delete_expired(offloaded, &ages, hold, now_ms)?
                 }
             }
         };
@@ -190,6 +200,7 @@ impl LogCore {
         &self,
         offloaded: &[OffloadedSegment],
         ages: &Ages,
+        hold: Option<RetentionHold>,
         now_ms: i64,
     ) -> Result<RetentionReport> {
         let mut checkpoint = self.durability.lock_checkpoint();
@@ -202,14 +213,29 @@ impl LogCore {
         if !config.cleanup.delete {
             return Ok(RetentionReport::default());
         }
-        let offloaded = (self.offloaded).retention_segments(offloaded, ages.rules.unchecked_before);
+        let mut offloaded =
+            (self.offloaded).retention_segments(offloaded, ages.rules.unchecked_before);
+        let extended = |youngest_ms: i64, end_offset: i64| {
+            let hold = hold.filter(|it| it.from_offset < end_offset);
+            youngest_ms.saturating_add(hold.map_or(0, |it| it.extension_ms))
+        };
+        for segment in &mut offloaded {
+            if segment.max_timestamp_ms > NO_TIMESTAMP {
+                segment.max_timestamp_ms = extended(segment.max_timestamp_ms, segment.end_offset);
+            }
+        }
         let Expired { count, next_ms } = self.expired(
             &offloaded,
             &segments,
             &checkpoint,
             &config,
             now_ms,
-            |segment, header_ms| Ok(ages.youngest_ms(segment, header_ms, &config)),
+            |segment, header_ms| {
+                let next = segments.get(segments.count_before(segment.base_offset() + 1));
+                let end_offset = next.map_or(checked_end, |it| it.base_offset());
+                let youngest_ms = ages.youngest_ms(segment, header_ms, &config);
+                Ok(youngest_ms.map(|ms| extended(ms, end_offset)))
+            },
         )?;
         if let Some(last) = offloaded[..count.min(offloaded.len())].last() {
             self.context

@@ -66,3 +66,35 @@ pub(super) fn deleted_records(facts: &Facts) -> Option<Cause> {
         )
     })
 }
+
+pub(super) fn dead_letters(facts: &Facts) -> Option<Cause> {
+    let (partitions, dead) = total(facts, |it| it.dead_letters);
+    (dead > 0).then(|| {
+        Cause::new(
+            "dead_letters",
+            "Failed records became dead letters".to_owned(),
+            format!(
+                "In the last five minutes, the group moved {} of {} to a dead-letter topic.",
+                count(dead, "record"),
+                partition_names(&partitions),
+            ),
+            "The headers of each dead letter state its cause. Fix that, and send the records back with dlog topic redrive.",
+        )
+    })
+}
+
+pub(super) fn discarded_records(facts: &Facts) -> Option<Cause> {
+    let (partitions, discarded) = total(facts, |it| it.discarded);
+    (discarded > 0).then(|| {
+        Cause::new(
+            "discarded_records",
+            "Failed records were discarded".to_owned(),
+            format!(
+                "In the last five minutes, the group discarded {} of {} after a rejection or the last delivery attempt.",
+                count(discarded, "record"),
+                partition_names(&partitions),
+            ),
+            "To keep such records, set the group's dlog.share.auto.dead.letters.enable to true.",
+        )
+    })
+}

@@ -166,6 +166,8 @@ pub fn why(facts: &Facts) -> Explanation {
             causes.extend(found.filter(|it| may_catch_up || it.kind != "catching_up"));
         }
     }
+    causes.extend(failed_deliveries::discarded_records(facts));
+    causes.extend(failed_deliveries::dead_letters(facts));
     // While rebalances go on, no cause with rates comes before them.
     causes.extend(blocked::rebalances(facts));
     // The fetches of a member show whether it reads a partition without a commit.

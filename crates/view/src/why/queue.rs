@@ -137,7 +137,7 @@ fn texts(obstacle: Obstacle, names: &str) -> (&'static str, String, &'static str
         Obstacle::Letters => (
             "letters_not_written",
             format!("Dead letters of {names} cannot be written"),
-            "Fix the error; the broker keeps retrying. Resetting the group's errors.deadletterqueue.topic.name drops these records.",
+            "Fix the error; the broker keeps retrying. Without errors.deadletterqueue.topic.name, the group uses an automatic dead-letter topic.",
         ),
         Obstacle::HotKey => (
             "hot_key",

@@ -58,6 +58,12 @@ pub struct ReportedWindow {
     /// Number of unfinished records that retention or compaction deleted in that time.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub deleted: i64,
+    /// Number of dead letters that were written in that time. Releases before 0.5.0 do not send this and the next one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub dead_letters: i64,
+    /// Number of failed records that were discarded in that time.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub discarded: i64,
 }
 
 fn is_zero(count: &i64) -> bool {

@@ -31,8 +31,14 @@ pub struct Queue {
     pub unknown_partitions: usize,
     /// The record for which most others wait, or else the oldest one of the longest partition.
     pub blocker: Option<QueueBlocker>,
-    /// The topic for dead letters, if the group has one and the caller sees it.
+    /// The configured topic for dead letters, if the group has one and the caller sees it.
     pub dead_letters: Option<DeadLetters>,
+    /// The automatic dead-letter topics that the caller sees, one for each topic of the group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub automatic_dead_letters: Vec<DeadLetters>,
+    /// Whether the group discards its failed records. `false` without DESCRIBE_CONFIGS on the group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discards: bool,
     /// A topic for dead letters that an older release has stored. It has no effect until it is set again.
     pub inactive_target: Option<String>,
     /// Names and values of the queue's settings. Empty without DESCRIBE_CONFIGS on the group.
@@ -117,7 +123,14 @@ impl Queue {
             let partitions = count(self.unknown_partitions, "partition");
             sentences.push(format!("The states in {partitions} are unknown."));
         }
-        if let Some(DeadLetters { topic, records }) = &self.dead_letters {
+        if self.discards {
+            sentences.push(
+                "Failed records are discarded, because the group has no dead-letter topic."
+                    .to_owned(),
+            );
+        }
+        let targets = self.dead_letters.iter().chain(&self.automatic_dead_letters);
+        for DeadLetters { topic, records } in targets {
             let has = records.map(|records| {
                 format!(
                     ", which has {}, including any of other groups and any that were sent back",

@@ -23,6 +23,8 @@ This page lists the [ACLs](SECURITY.md) that each request requires.
   on its topics.
 - `dlog group why` requires DESCRIBE on the group and its topics, and READ to sample keys.
 - Configuring a [dead-letter topic](QUEUES.md) requires WRITE on that topic.
+- An operation on the [automatic dead-letter topic](QUEUES.md#the-automatic-topic) `dlq.X.auto` also requires the same
+  permission on the topic `X`.
 - Metrics, tiered storage sizes and `/cluster/safe-to-stop` require DESCRIBE on the cluster.
 - A gRPC call requires the permissions of the Kafka requests that it sends.
 ";

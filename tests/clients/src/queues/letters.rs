@@ -8,6 +8,7 @@ use super::{Bench, QUICK_JOINS, Settings};
 use crate::dataset::server::Server;
 use crate::kafka::{BrokerOptions, KafkaBroker, SHORT_RUN_FLAGS};
 use crate::process::must;
+use crate::share::KAFKA_DEFAULTS;
 
 /// Answers by the names of their questions.
 type Answers = BTreeMap<String, String>;
@@ -109,7 +110,8 @@ fn ask_kafka(bench: &Bench, set: &str, settings: &[(&str, &str)]) -> Result<Stri
 
 fn ask_dlog(bench: &Bench, set: &str, settings: &[(&str, &str)]) -> Result<String> {
     let data = bench.folder.join(format!("dlog-{set}"));
-    let server = Server::start(&bench.program, &data, settings)?;
+    let settings = [settings, KAFKA_DEFAULTS].concat();
+    let server = Server::start(&bench.program, &data, &settings)?;
     let answers = must(bench.java("questions", &server.bootstrap()).arg(set))?;
     server.stop()?;
     Ok(answers)

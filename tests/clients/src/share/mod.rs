@@ -22,6 +22,13 @@ use crate::process::is_installed;
 use crate::server;
 use crate::steps::{Outcome, Steps};
 
+/// The broker settings that give share groups the defaults of Apache Kafka.
+pub(crate) const KAFKA_DEFAULTS: &[(&str, &str)] = &[
+    ("dlog.share.auto.dead.letters.enable", "false"),
+    ("dlog.share.isolation.level", "read_uncommitted"),
+    ("dlog.share.retry.backoff.ms", "0"),
+];
+
 /// Options of `cargo xtask share`.
 #[derive(Clone, Debug, Args)]
 pub struct ShareOptions {
@@ -136,7 +143,8 @@ impl Bench {
     /// Starts a server or a cluster on an empty folder, with lock durations that are short enough
     /// for a test.
     fn start(&self, name: &str) -> Result<Broker> {
-        let settings = [("group.share.min.record.lock.duration.ms", "1000")];
+        let short_locks = [("group.share.min.record.lock.duration.ms", "1000")];
+        let settings = [&short_locks[..], KAFKA_DEFAULTS].concat();
         Broker::start_dlog(
             &self.program,
             self.nodes,

@@ -36,6 +36,8 @@ const LABELS: &[(&str, &[&str])] = &[
             "group_epoch",
             "group_lag_*",
             "group_size",
+            "queue_dead_lettered_records",
+            "queue_discarded_records",
             "queue_expired_locks",
             "queue_failing_letters",
             "queue_full_windows",

@@ -31,8 +31,8 @@ pub use dlog_view::answers::{
 };
 pub use lagging::{Lagging, LaggingPartition};
 pub use node_status::{FullDisk, Offline, OfflineReplica, Read, RecordRange, Sum};
-pub use queues::QueuePosition;
 pub use queues::WorkerReservation;
+pub use queues::{QueuePosition, QueueStarts};
 use quorum::Quorum;
 pub use report::CONFIRM_REPORTS;
 pub use report::REPORT;
@@ -134,6 +134,8 @@ pub enum PeerRequest {
     ResumeLetters(Vec<(String, Uuid, i32)>),
     /// Keep these share-partitions loaded if they have unfinished records.
     MonitorQueues(Vec<QueuePosition>),
+    /// Report the start offsets that the share coordinators of the asked node store.
+    QueueStarts,
     /// List the members of this share group that could fetch records from the asked node.
     MembersWithRecords(std::sync::Arc<str>),
     /// Stop or resume deliveries to a member of a share group.
@@ -256,6 +258,8 @@ pub enum PeerAnswer {
     Mirror(mirror::MirrorAnswer),
     /// The answer to `Vitals`.
     Vitals(Box<vitals::Vitals>),
+    /// The response to `QueueStarts`.
+    QueueStarts(QueueStarts),
     /// The response to `MembersWithRecords`.
     MembersWithRecords(Vec<std::sync::Arc<str>>),
     /// The response to `ReserveWorker`: whether the member holds no record of the asked node, and will get none.

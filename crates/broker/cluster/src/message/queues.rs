@@ -26,3 +26,12 @@ pub struct QueuePosition {
     /// Number of finished records after the start offset.
     pub finished: i32,
 }
+
+/// The start offsets that the share coordinators of one node store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct QueueStarts {
+    /// The partitions of the state topic that the node has loaded.
+    pub shards: Vec<i32>,
+    /// By topic id and partition, the lowest start offset of all groups.
+    pub offsets: Vec<((Uuid, i32), i64)>,
+}

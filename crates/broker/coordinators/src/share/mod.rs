@@ -11,6 +11,7 @@
 //! | `workers` | limit the records that each member gets |
 //! | `other_leaders` | end a fetch early if its member could get records elsewhere |
 //! | `monitor` | keep the share-partitions of groups without members loaded |
+//! | `backlog` | tell retention which records are unfinished |
 //! | `settings`, `warnings`, `status` | the settings of a group, and its metrics |
 //!
 //! *A session that is lost releases the records of its
@@ -18,6 +19,7 @@
 
 mod acquire_batches;
 mod acquire_records;
+pub mod backlog;
 mod coordinator_client;
 pub mod dead_letters;
 mod decode;
@@ -368,7 +370,7 @@ impl ShareGroups {
         }
         let mut groups = self.groups.lock();
         if let Some(parts) = groups.get_mut(group) {
-            parts.retain(|_, part| !part.retire_when_idle());
+            parts.retain(|_, part| !part.retire_when_idle(self.counters.has_recent(part.key())));
             if parts.is_empty() {
                 groups.remove(group);
             }

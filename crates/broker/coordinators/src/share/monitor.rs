@@ -13,10 +13,10 @@ use dlog_broker_cluster::{PeerRequest, Purpose};
 use dlog_broker_node::partitions::TopicRef;
 use dlog_env::task::BoxFuture;
 use dlog_share::{Events, StateCoordinator};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::store::STATE_TOPIC;
-use super::{Loaded, setup};
+use super::{Loaded, backlog, setup};
 use crate::state::CoordinatorState;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -37,7 +37,15 @@ pub(super) struct Monitoring {
     pub(super) until_ms: i64,
 }
 
-/// Sends the positions and frees unused memory, until the node stops.
+impl Monitoring {
+    /// Keeps a share-partition loaded only until the next round, which loads it again or frees it.
+    pub(super) const UNTIL_NEXT_ROUND: Self = Self {
+        stored: (-1, -1, -1),
+        until_ms: 0,
+    };
+}
+
+/// Sends the positions, updates the [`backlog`] and frees unused memory, until the node stops.
 pub fn run(state: Arc<CoordinatorState>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let monitoring = async {
@@ -49,7 +57,7 @@ pub fn run(state: Arc<CoordinatorState>) -> BoxFuture<'static, ()> {
             }
             loop {
                 tokio::time::sleep(INTERVAL).await;
-                send_positions(&state).await;
+                join(send_positions(&state), backlog::refresh(&state)).await;
                 state.share.remove_unused(state.monotonic_ms());
             }
         };
@@ -63,9 +71,7 @@ async fn send_positions(state: &Arc<CoordinatorState>) {
         for (key, summary) in shard.read(StateCoordinator::summaries) {
             let topic = image.topic_by_id(key.topic_id);
             let leader = topic.and_then(|it| it.partition(key.partition)?.leader);
-            // The members of a mirrored group still work in the source cluster.
-            let is_in_use = summary.start_offset >= 0 && image.mirrored(key.topic_id).is_none();
-            if let (Some(leader), true) = (leader, is_in_use) {
+            if let Some(leader) = leader.filter(|_| backlog::is_in_use(&image, &key, &summary)) {
                 by_leader.entry(leader).or_default().push(QueuePosition {
                     group: key.group,
                     topic: key.topic_id,

@@ -460,9 +460,13 @@ impl SharePart {
         }
     }
 
-    /// Retires the share-partition unless it is monitored or has pending work. Returns whether it is retired.
-    pub(super) fn retire_when_idle(&self) -> bool {
+    /// Retires the share-partition unless it is monitored or has pending work. Recent events are reported with the share-partition, so
+    /// they begin its monitoring. Returns whether it is retired.
+    pub(super) fn retire_when_idle(&self, has_recent_events: bool) -> bool {
         let mut inner = self.inner.lock();
+        if has_recent_events && !inner.has_work() {
+            inner.monitoring.get_or_insert(Monitoring::UNTIL_NEXT_ROUND);
+        }
         if inner.has_work() || inner.monitoring.is_some() {
             inner.has_outlived_members = true;
             return false;

@@ -60,6 +60,10 @@ impl QueueCounters {
             .unwrap_or_default()
     }
 
+    pub(super) fn has_recent(&self, key: &ShareKey) -> bool {
+        self.recent.lock().contains_key(key)
+    }
+
     pub(super) fn remove_old_events(&self, now_ms: i64) {
         let mut recent = self.recent.lock();
         recent.retain(|_, it| it.sum(now_ms) != Events::default());
@@ -253,7 +257,7 @@ impl SharePart {
         core.ready_records(&now.rules, log_end)
     }
 
-    /// Counts the events of a step, and logs the first deletion in each period.
+    /// Counts the events of a step, and logs the first of each loss in each period.
     pub(super) fn record_events(&self, state: &CoordinatorState, events: Events, now_ms: i64) {
         if events == Events::default() {
             return;
@@ -267,6 +271,12 @@ impl SharePart {
             .current(now_ms);
         if events.deleted > 0 && current.deleted == 0 {
             tracing::warn!(event = "queue_records_deleted", %group, topic = %partition.topic, partition = partition.index, records = events.deleted, "records were deleted before a share group had finished them: raise the retention of the topic, or start more workers");
+        }
+        if events.discarded > 0 && current.discarded == 0 {
+            tracing::warn!(event = "queue_records_discarded", %group, topic = %partition.topic, partition = partition.index, records = events.discarded, "a share group discarded failed records, because it has no dead-letter topic for them");
+        }
+        if events.dead_letters > 0 && current.dead_letters == 0 {
+            tracing::info!(event = "queue_records_dead_lettered", %group, topic = %partition.topic, partition = partition.index, records = events.dead_letters, "a share group moved failed records to a dead-letter topic");
         }
         *current += events;
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dlog_broker_cluster::plan::NewTopic;
 use dlog_broker_node::partitions::Partition;
+pub use dlog_broker_node::queue_backlog::STATE_TOPIC;
 use dlog_share::{
     Applied, PartitionState, Reply, ShareKey, StateConfig, StateCoordinator, StateError,
     StateWrite, Summary,
@@ -14,9 +15,6 @@ use tokio::sync::oneshot::Receiver;
 
 use crate::coordinator::{self, Coordinators, Kind, Stored};
 use crate::state::CoordinatorState;
-
-/// Name of the topic that the state is kept in.
-pub const STATE_TOPIC: &str = "__share_group_state";
 
 /// Share coordinators.
 pub struct ShareStateKind;

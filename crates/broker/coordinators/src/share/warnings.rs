@@ -64,6 +64,15 @@ pub fn find<'a>(
 ) -> Vec<Warning> {
     let (image, given) = (state.image(), state.settings().given.clone());
     let mut warnings = Vec::new();
+    let topics = Vec::from_iter(topics.into_iter().filter_map(|name| image.topic(name)));
+    if settings.has_automatic_targets() {
+        let targets = topics
+            .iter()
+            .filter_map(|it| settings.target_for(&it.name, it.id));
+        let existing = targets.filter_map(|it| image.topic(&it.topic));
+        let disabled = existing.filter(|it| !takes_dead_letters(&it.configs));
+        warnings.extend(disabled.map(|it| Warning::DisabledDeadLetterTopic(it.name.to_string())));
+    }
     if let Some(name) = settings.target.as_ref().map(|it| it.topic.clone()) {
         let rules = DeadLetterValues::resolve(&image, state.node_id(), &given);
         match image.topic(&name) {
@@ -80,10 +89,11 @@ pub fn find<'a>(
         return warnings;
     }
     let max_delay_ms = settings.values.dlog_share_delay_max_ms;
-    for topic in topics.into_iter().filter_map(|name| image.topic(name)) {
+    let extension_ms = state.settings().upkeep.dlog_share_retention_extension_ms;
+    for topic in topics {
         let values = TopicValues::resolve(Some(&topic.configs), &image, state.node_id(), &given);
         let deletes = values.cleanup_policy.iter().any(|it| it == "delete");
-        if deletes && (0..=max_delay_ms).contains(&values.retention_ms) {
+        if deletes && (0..=max_delay_ms - extension_ms).contains(&values.retention_ms) {
             warnings.push(Warning::DelayExceedsRetention {
                 topic: topic.name.clone(),
                 max_delay_ms,

@@ -81,10 +81,28 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         events.entry(group.clone()).or_default();
     }
     let mut events = Vec::from_iter(events);
-    events.sort_by_key(|(_, it)| Reverse((it.deleted, it.expired_locks, it.redeliveries)));
+    events.sort_by_key(|(_, it)| {
+        Reverse((
+            it.deleted,
+            it.discarded,
+            it.dead_letters,
+            it.expired_locks,
+            it.redeliveries,
+        ))
+    });
     events.truncate(MAX_GROUPS);
     // The generator of docs/METRICS.md takes the type of a table from the next call that exports one.
-    let event_counters: [Counter; 3] = [
+    let event_counters: [Counter; 5] = [
+        (
+            "queue_dead_lettered_records",
+            "Records that the share group has moved to a dead-letter topic",
+            |it| it.dead_letters,
+        ),
+        (
+            "queue_discarded_records",
+            "Failed records that the share group has discarded without a dead letter",
+            |it| it.discarded,
+        ),
         (
             "queue_expired_locks",
             "Records whose lock expired before their member acknowledged them",

@@ -10,17 +10,18 @@ use dlog_broker_context::BrokerState;
 use dlog_broker_context::access::Rights;
 use dlog_broker_context::lag::ahead::ask_leaders;
 use dlog_broker_coordinators::share::warnings::{self, Warning};
-use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings};
+use dlog_metadata::configs::group::{GROUP_CONFIGS, GroupSettings, ReleaseBackoffValues};
 use dlog_security::acl::{Operation, Resource};
 use dlog_share::Unfinished;
 use dlog_view::answers::Position;
 use dlog_view::why::{DeadLetters, Facts, HeldRecord, Hold, NamedKey, Queue, ReportedWindow};
+use futures_util::future::join_all;
 
 use super::group::MAX_PARTITIONS;
 use super::why::LEADER_TIMEOUT;
 
 /// The settings of a queue, in the order in which they are shown.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 11] = [
     "dlog.share.order",
     "share.delivery.count.limit",
     "share.record.lock.duration.ms",
@@ -29,6 +30,7 @@ const SETTINGS: [&str; 10] = [
     "dlog.share.delay.header",
     "dlog.share.delay.max.ms",
     "dlog.share.window.records",
+    "dlog.share.auto.dead.letters.enable",
     "errors.deadletterqueue.topic.name",
     "errors.deadletterqueue.copy.record.enable",
 ];
@@ -55,6 +57,8 @@ pub(super) fn windows(state: &BrokerState, group: &str) -> Vec<ReportedWindow> {
         expired_locks: it.recent_events.expired_locks,
         redeliveries: it.recent_events.redeliveries,
         deleted: it.recent_events.deleted,
+        dead_letters: it.recent_events.dead_letters,
+        discarded: it.recent_events.discarded,
     });
     windows.collect()
 }
@@ -91,8 +95,6 @@ pub(super) fn add_windows(
         return;
     }
     let settings = state.queue_settings(group);
-    let target = settings.target.as_ref();
-    let sees_target = target.is_some_and(|it| sees_topic(rights, &it.topic));
     let by_partition = windows.into_iter().map(|it| ((it.topic, it.partition), it));
     let mut windows: HashMap<_, _> = by_partition.collect();
     for partition in &mut facts.partitions {
@@ -105,7 +107,8 @@ pub(super) fn add_windows(
             blocker.key = None;
         }
         if let Some(error) = &mut window.letter_error
-            && !sees_target
+            && let target = settings.target_for(&partition.topic, partition.topic_id)
+            && !target.is_some_and(|it| sees_topic(rights, &it.topic))
         {
             "viewing the reason requires DESCRIBE on the dead-letter topic".clone_into(error);
         }
@@ -113,17 +116,36 @@ pub(super) fn add_windows(
     }
 }
 
-/// Adds the settings and the topic for dead letters to a summary.
+/// Adds the settings and the dead-letter topics to a summary.
 pub(super) async fn complete(
     state: &Arc<BrokerState>,
     rights: &Rights<'_>,
     group: &str,
+    facts: &Facts,
     summary: &mut Queue,
 ) {
+    let settings = state.queue_settings(group);
     if rights.sees(Operation::DescribeConfigs, Resource::group(group)) {
         summary.settings = shown_settings(state, group);
+        summary.discards = settings.target.is_none() && !settings.has_automatic_targets();
     }
-    let settings = state.queue_settings(group);
+    if settings.has_automatic_targets() {
+        let sources =
+            BTreeSet::from_iter(facts.partitions.iter().map(|it| (&it.topic, it.topic_id)));
+        let targets = sources
+            .into_iter()
+            .filter_map(|(name, id)| settings.target_for(name, id));
+        let topics = Vec::from_iter(
+            targets
+                .map(|it| it.topic)
+                .filter(|it| sees_topic(rights, it)),
+        );
+        let counted = topics.into_iter().map(|topic| async {
+            let records = records_of(state, &topic).await;
+            DeadLetters { topic, records }
+        });
+        summary.automatic_dead_letters = join_all(counted).await;
+    }
     let inactive = settings.inactive_target.clone();
     summary.inactive_target = inactive.filter(|topic| sees_topic(rights, topic));
     if let Some(target) = &settings.target
@@ -165,11 +187,19 @@ fn sees_topic(rights: &Rights<'_>, topic: &str) -> bool {
 fn shown_settings(state: &BrokerState, group: &str) -> Vec<(String, String)> {
     let (image, given) = (state.image(), &state.settings().given);
     let settings = GroupSettings::new(&image, group, state.node_id(), given);
-    let shown = SETTINGS.into_iter().filter_map(|name| {
-        let resolved = settings.resolve(GROUP_CONFIGS.iter().find(|def| def.name == name)?);
-        let value = resolved.value().unwrap_or_default();
-        Some((name.to_owned(), value.to_owned()))
-    });
+    let has_release_backoff = ReleaseBackoffValues::resolve(&settings).is_some();
+    let replaced = |name: &str| has_release_backoff && name.starts_with("dlog.share.retry.");
+    let replacing = ReleaseBackoffValues::DEFS
+        .iter()
+        .filter(|_| has_release_backoff);
+    let names = SETTINGS.into_iter().filter(|name| !replaced(name));
+    let shown = names
+        .chain(replacing.map(|def| def.name))
+        .filter_map(|name| {
+            let resolved = settings.resolve(GROUP_CONFIGS.iter().find(|def| def.name == name)?);
+            let value = resolved.value().unwrap_or_default();
+            Some((name.to_owned(), value.to_owned()))
+        });
     shown.collect()
 }
 

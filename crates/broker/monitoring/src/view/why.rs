@@ -87,7 +87,7 @@ pub async fn explain(
     }
     let mut found = why(&facts);
     if let Some(summary) = &mut found.queue {
-        queue::complete(state, rights, id, summary).await;
+        queue::complete(state, rights, id, &facts, summary).await;
         let warnings = queue::warnings(state, rights, id, &facts);
         found.facts.extend(warnings);
     }

@@ -316,6 +316,10 @@ impl PeerPort {
                 }
                 None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
             },
+            (PeerRequest::QueueStarts, Some(_)) => match self.state.get() {
+                Some(state) => PeerAnswer::QueueStarts(share::backlog::local_starts(state)),
+                None => PeerAnswer::Unavailable("this node is still starting".to_owned()),
+            },
             (PeerRequest::MembersWithRecords(group), Some(_)) => PeerAnswer::MembersWithRecords(
                 self.state
                     .get()

@@ -20,6 +20,10 @@ settings! {
     /// Interval between checks for expired segments, in ms.
     log_retention_check_interval_ms: u64 = ("log.retention.check.interval.ms", Some("300000"), AtLeast(1), ReadOnly);
 
+    /// How much longer than retention.ms a record is kept while a share group has not finished it, in ms. This does not delay
+    /// retention by size, and does not apply while the leader's disk is nearly full.
+    dlog_share_retention_extension_ms: i64 = ("dlog.share.retention.extension.ms", Some("604800000"), AtLeast(0), ClusterWide);
+
     /// How long time-based deletion ignores a clock jump of more than 10 minutes, in ms; 0 accepts the new time
     /// immediately. A restart after more than 10 minutes of downtime counts as a jump.
     dlog_clock_jump_delay_ms: i64 = ("dlog.clock.jump.delay.ms", Some("3600000"), AtLeast(0), ClusterWide);

@@ -142,6 +142,11 @@ impl<'a> GroupSettings<'a> {
         )
     }
 
+    /// Whether the group has a value of its own for a setting.
+    pub(super) fn is_set(&self, def: &ConfigDef) -> bool {
+        self.set.is_some_and(|own| own.contains_key(def.name))
+    }
+
     /// One setting, clamped to the broker's bounds, which may have changed since it was set.
     pub(super) fn resolve_within_bounds(&self, def: &'static ConfigDef) -> Resolved {
         let mut resolved = self.resolve(def);
@@ -201,7 +206,10 @@ impl<'a> GroupSettings<'a> {
             node_id: self.node_id,
             statics: self.statics,
         };
-        QueueValues::resolve(&changed).check()?;
+        // The default backoff is capped by the maximum instead.
+        if changed.is_set(&QueueValues::dlog_share_retry_backoff_ms) {
+            QueueValues::resolve(&changed).check()?;
+        }
         for (session, heartbeat) in SESSIONS {
             let touched = after.contains_key(*session) || after.contains_key(*heartbeat);
             if touched && changed.number(session) <= changed.number(heartbeat) {

@@ -7,7 +7,7 @@ use crate::configs::{ConfigDef, ConfigError, InvalidValue, Section};
 use crate::image::Configs;
 
 /// The address and the principal that last set the dead letter topic of a group. The metadata keep it among the group's settings,
-/// but clients can neither set nor read it. *Without it the group has no dead letters*: an older release stored the name of the topic.
+/// but clients can neither set nor read it. *Without it the configured topic is inactive*: an older release stored its name.
 pub const AUTHOR: &str = "dlog.share.dead.letters.author";
 
 /// The longest backoff or delay: 366 days, in ms.
@@ -18,11 +18,15 @@ settings! {
     #[non_exhaustive]
     pub struct QueueValues = setting, Section::Groups;
 
+    /// Whether a share group without errors.deadletterqueue.topic.name copies its failed records to the topic dlq.SOURCE.auto. With
+    /// `false`, it discards them.
+    dlog_share_auto_dead_letters_enable: bool = ("dlog.share.auto.dead.letters.enable", Some("true"), Any, Some("dlog.share.auto.dead.letters.enable"));
+
     /// Header with the earliest time at which a share group gets a record, in decimal Unix ms; empty for no delays.
     dlog_share_delay_header: String = ("dlog.share.delay.header", Some(""), Any, None);
 
-    /// Maximum delivery delay, in ms. A record with a later or invalid time goes to the dead-letter topic, or is
-    /// delivered immediately if there is no such topic.
+    /// Maximum delivery delay, in ms. A record with a later or invalid time goes to errors.deadletterqueue.topic.name, or is
+    /// delivered immediately if that is not set.
     dlog_share_delay_max_ms: i64 = ("dlog.share.delay.max.ms", Some("86400000"), Between(0, MAX_WAIT_MS), None);
 
     /// Whether a share group member gets only as many records as it has shown that it can finish in time. With `false`, it
@@ -37,16 +41,17 @@ settings! {
     dlog_share_retry_backoff_max_ms: i64 = ("dlog.share.retry.backoff.max.ms", Some("900000"), Between(0, MAX_WAIT_MS), None);
 
     /// Pause after the first failed delivery of a record to a share group, in ms. It doubles with each delivery.
-    dlog_share_retry_backoff_ms: i64 = ("dlog.share.retry.backoff.ms", Some("0"), Between(0, MAX_WAIT_MS), None);
+    dlog_share_retry_backoff_ms: i64 = ("dlog.share.retry.backoff.ms", Some("1000"), Between(0, MAX_WAIT_MS), Some("dlog.share.retry.backoff.ms"));
 
     /// Maximum unfinished records that a share group works on in one partition. Later records wait.
     dlog_share_window_records: i32 = ("dlog.share.window.records", Some("10000"), Between(1, 100_000), None);
 
-    /// Whether a dead letter includes the key, value and headers of the original record. Otherwise it only identifies
-    /// the record.
+    /// Whether a dead letter in errors.deadletterqueue.topic.name includes the key, value and headers of the original record.
+    /// Otherwise it only identifies the record.
     errors_deadletterqueue_copy_record_enable: bool = ("errors.deadletterqueue.copy.record.enable", Some("false"), Any, None);
 
-    /// Dead-letter topic for the records that a share group discards; empty for none.
+    /// Dead-letter topic for the records that a share group rejects or fails to process. If it is empty,
+    /// dlog.share.auto.dead.letters.enable applies.
     errors_deadletterqueue_topic_name: String = ("errors.deadletterqueue.topic.name", Some(""), Any, None);
 }
 

@@ -109,7 +109,10 @@ impl Queue {
             if self.is_plain_topic && !ledger.is_recovered {
                 records_of(&ledger, &self.target)
                     .filter(|letter| source_of(letter).0 == id.partition)
-                    .for_each(|letter| self.check_letter(letter, known, &seen));
+                    .for_each(|letter| {
+                        assert_eq!(header(letter, "topic.id"), id.topic.to_string());
+                        self.check_letter(letter, known, &seen);
+                    });
                 let key = ShareKey {
                     group: name.into(),
                     topic_id: id.topic,
@@ -135,7 +138,7 @@ impl Queue {
         let Some(original) = known.entries.get(&at.1).map(|it| &it.record) else {
             return;
         };
-        let expected = self.settings.copies.then_some(original);
+        let expected = (self.settings.copies || self.settings.is_automatic).then_some(original);
         let content = |it: &Record| (it.key.clone(), it.value.clone());
         assert_eq!(
             content(letter),
@@ -146,7 +149,7 @@ impl Queue {
         let is_right = if message.contains("rejected") {
             seen.rejected.contains(&at)
         } else if message.contains("delay") {
-            due_of(original) == Some(None)
+            due_of(original) == Some(None) && !self.settings.is_automatic
         } else {
             header(letter, "delivery.count") == self.settings.max_deliveries.to_string()
         };

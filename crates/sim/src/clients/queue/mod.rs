@@ -6,7 +6,8 @@
 //!
 //! A record is delivered only after all earlier records of its key are finished, and never before its delay or backoff has
 //! passed. Each record is finally accepted, or gets a dead letter with the correct cause. A late rejection has no effect. With
-//! `read_committed`, aborted records reach neither a member nor the dead-letter topic.
+//! `read_committed`, aborted records reach neither a member nor the dead-letter topic. Some queues configure no dead-letter topic:
+//! the server then creates the automatic one, which must contain copies, and delivers the records with an invalid delay.
 
 mod alarm;
 mod letters;
@@ -50,6 +51,8 @@ struct Settings {
     window: i64,
     max_deliveries: u64,
     copies: bool,
+    /// Whether the group uses the automatic dead-letter topic.
+    is_automatic: bool,
     is_committed_only: bool,
     is_adaptive: bool,
     /// The partitions of a plain topic.
@@ -94,11 +97,17 @@ impl Queue {
             is_adaptive: random.chance(75),
             partitions: [1, 3][random.index(2)],
             max_job_ms: [0, 0, 40, 400][random.index(4)],
+            is_automatic: random.chance(40),
+        };
+        let target = if settings.is_automatic {
+            format!("dlq.{topic}.auto")
+        } else {
+            format!("dlq.{name}")
         };
         Arc::new(Self {
             name,
             topic,
-            target: format!("dlq.{name}"),
+            target,
             settings,
             is_plain_topic,
             seen: Mutex::default(),
@@ -114,14 +123,21 @@ impl Queue {
                 .create_topic(self.topic, self.settings.partitions, &sealed)
                 .await;
         }
-        let takes_letters = owned(&[("errors.deadletterqueue.group.enable", "true")]);
-        shared.create_topic(&self.target, 2, &takes_letters).await;
+        if !self.settings.is_automatic {
+            let takes_letters = owned(&[("errors.deadletterqueue.group.enable", "true")]);
+            shared.create_topic(&self.target, 2, &takes_letters).await;
+        }
         self.configure(&shared, self.settings).await;
     }
 
     async fn configure(&self, shared: &Shared, settings: Settings) {
         let either =
             |is_on: bool, on: &'static str, off: &'static str| if is_on { on } else { off };
+        let target = if settings.is_automatic {
+            ""
+        } else {
+            &self.target
+        };
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("share.record.lock.duration.ms", &LOCK_MS.to_string()),
@@ -154,7 +170,7 @@ impl Queue {
                 "dlog.share.fetch.adaptive.enable",
                 &settings.is_adaptive.to_string(),
             ),
-            ("errors.deadletterqueue.topic.name", &self.target),
+            ("errors.deadletterqueue.topic.name", target),
             (
                 "errors.deadletterqueue.copy.record.enable",
                 &settings.copies.to_string(),

@@ -125,7 +125,8 @@ impl Queue {
                 continue;
             }
             if let Some(due_ms) = due_of(record).filter(|_| self.settings.has_delays) {
-                let is_due = due_ms.is_some_and(|due_ms| now_ms + ahead_ms >= due_ms);
+                let is_due =
+                    due_ms.map_or(self.settings.is_automatic, |ms| now_ms + ahead_ms >= ms);
                 assert!(
                     is_due,
                     "{name} received {at:?} at {now_ms}, before its delay to {due_ms:?}"

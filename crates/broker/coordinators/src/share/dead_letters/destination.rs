@@ -18,6 +18,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use uuid::Uuid;
 
 use super::round::Entry;
+use crate::share::settings::DeadLetterTarget;
 use crate::state::CoordinatorState;
 
 /// The client id of the letters for a partition of this node.
@@ -28,6 +29,9 @@ const PRODUCE_VERSION: i16 = 13;
 
 /// The time that the leader waits for its replicas.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An upper limit of the size of a request without its batch.
+const REQUEST_OVERHEAD_BYTES: u32 = 1024;
 
 /// The partition that gets the letters.
 pub(super) struct Destination {
@@ -43,15 +47,17 @@ impl Destination {
     /// The destination for a partition with this index. An error has the reason for an operator.
     pub(super) async fn find(
         state: &Arc<CoordinatorState>,
-        name: &str,
+        target: &DeadLetterTarget,
         source: i32,
     ) -> Result<Self, String> {
         let (node, given) = (state.node_id(), state.settings().given.clone());
         let rules = DeadLetterValues::resolve(&state.image(), node, &given);
-        rules.check_name(name)?;
-        if rules.errors_deadletterqueue_auto_create_topics_enable
-            && state.image().topic(name).is_none()
-        {
+        let (name, is_automatic) = (&target.topic, target.author.is_none());
+        if !is_automatic {
+            rules.check_name(name)?;
+        }
+        let may_create = is_automatic || rules.errors_deadletterqueue_auto_create_topics_enable;
+        if may_create && state.image().topic(name).is_none() {
             create(state, name).await?;
         }
         let (image, setting) = (state.image(), TAKES_DEAD_LETTERS.name);
@@ -70,12 +76,15 @@ impl Destination {
                 .max(1);
         let leader = topic.partition(partition).and_then(|it| it.leader);
         let values = TopicValues::resolve(Some(&topic.configs), &image, node, &given);
+        let request_bytes = state.settings().clients.socket_request_max_bytes;
+        let batch_bytes = request_bytes.saturating_sub(REQUEST_OVERHEAD_BYTES);
+        let batch_bytes = batch_bytes.min(values.max_message_bytes);
         Ok(Self {
             topic: topic.name.clone(),
             topic_id: topic.id,
             partition,
             leader: leader.ok_or_else(|| format!("{name}-{partition} has no leader"))?,
-            max_bytes: (values.max_message_bytes as usize).saturating_sub(BATCH_HEADER_BYTES),
+            max_bytes: (batch_bytes as usize).saturating_sub(BATCH_HEADER_BYTES),
         })
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! A dead letter gets a new timestamp, and goes to the partition of its record modulo the partition count. If the record was
 //! itself a dead letter, the header `__dlq.errors.path` lists the topics that it has passed through.
+//!
+//! The headers `__dlq.errors.topic.id` and `__dlq.errors.timestamp` let a redrive verify that the offset still contains the record.
 
 use bytes::Bytes;
 use dlog_broker_cluster::plan::check_name;
 use dlog_share::Cause;
 use dlog_storage::record::{BatchBuilder, Header, Record, RecordError};
+use uuid::Uuid;
 
 /// The beginning of the headers that describe the failure.
 const PREFIX: &str = "__dlq.errors.";
@@ -28,8 +31,11 @@ const OVERHEAD_BYTES: usize = 32;
 pub(super) struct Failure<'a> {
     pub(super) group: &'a str,
     pub(super) topic: &'a str,
+    pub(super) topic_id: Uuid,
     pub(super) partition: i32,
     pub(super) offset: i64,
+    /// `None` if the record cannot be read.
+    pub(super) timestamp_ms: Option<i64>,
     pub(super) deliveries: u16,
     pub(super) cause: Cause,
     /// The text that the member sent with its rejection.
@@ -58,7 +64,10 @@ impl Letter {
             header("group", failure.group.to_owned()),
             header("delivery.count", failure.deliveries.to_string()),
             header("message", message(failure.cause).to_owned()),
+            header("topic.id", failure.topic_id.to_string()),
         ];
+        let timestamp = failure.timestamp_ms;
+        headers.extend(timestamp.map(|ms| header("timestamp", ms.to_string())));
         if !path.is_empty() {
             headers.push(header("path", path.join(",")));
         }
@@ -165,6 +174,8 @@ mod tests {
         let failure = Failure {
             group: "g",
             topic,
+            topic_id: Uuid::nil(),
+            timestamp_ms: Some(record.timestamp_ms),
             partition: 0,
             offset: 7,
             deliveries: 1,
@@ -193,12 +204,12 @@ mod tests {
             }],
         };
         let bare = letter_about(original.clone(), "jobs", 600);
-        assert_eq!((bare.value, bare.headers.len()), (None, 6));
+        assert_eq!((bare.value, bare.headers.len()), (None, 8));
         let first = letter_about(original.clone(), "jobs", 1 << 20);
-        assert_eq!((&first.value, first.headers.len()), (&original.value, 7));
+        assert_eq!((&first.value, first.headers.len()), (&original.value, 9));
         let second = letter_about(first, "dlq.a", 1 << 20);
         let third = letter_about(second, "dlq.b", 1 << 20);
-        assert_eq!(third.headers.len(), 8);
+        assert_eq!(third.headers.len(), 10);
         let path = path_of(&third);
         assert_eq!(path, ["jobs", "dlq.a", "dlq.b"]);
         assert!(is_cycle(&path, "dlq.a") && !is_cycle(&path, "dlq.d"));

@@ -5,9 +5,10 @@
 //!
 //! * `originals` reads the records, `letter` makes their letters, and `round` chooses those of one request.
 //! * `reasons` keeps the texts that members send with their rejections.
-//! * `destination` checks the topic, and sends the letters.
+//! * `destination` checks the topic, and sends the letters. `automatic` has the settings of the topics that no user has configured.
 //! * `resume` finds letters that wait for a leader without members.
 
+pub(crate) mod automatic;
 mod destination;
 mod letter;
 mod originals;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use dlog_env::Net;
 use dlog_env::task::BoxFuture;
+use dlog_share::Events;
 use dlog_storage::planted::{Fault, is_planted};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -129,10 +131,11 @@ async fn write_round(
     part: &Arc<SharePart>,
 ) -> Result<(), String> {
     let settings = state.queue_settings(&part.key().group);
-    let Some(target) = settings.target_for(&part.partition().topic) else {
+    let source = part.partition();
+    let Some(target) = settings.target_for(&source.topic, source.topic_id) else {
         return give_up(state, part).await;
     };
-    let destination = Destination::find(state, &target.topic, part.partition().index).await?;
+    let destination = Destination::find(state, &target, source.index).await?;
     let reading = (
         state.clone(),
         part.clone(),
@@ -155,7 +158,7 @@ async fn write_round(
         match sender.send(&destination, &left[..count]).await {
             Ok(()) => {
                 let (written, rest) = left.split_at_mut(count);
-                count_letters(state, written, target.copies);
+                count_letters(state, part, written, target.copies);
                 archive(state, part, written);
                 left = rest;
             }
@@ -178,9 +181,15 @@ fn archive(state: &Arc<CoordinatorState>, part: &Arc<SharePart>, entries: &[Entr
     entries.iter().for_each(|it| reasons.remove(it.first));
 }
 
-fn count_letters(state: &CoordinatorState, written: &[Entry], wants_copies: bool) {
-    let counters = &state.share.counters;
+fn count_letters(
+    state: &CoordinatorState,
+    part: &SharePart,
+    written: &[Entry],
+    wants_copies: bool,
+) {
+    let (counters, mut events) = (&state.share.counters, Events::default());
     for letter in written.iter().filter_map(|it| it.letter.as_ref()) {
+        events.dead_letters += 1;
         counters.letters.fetch_add(1, Ordering::Relaxed);
         if wants_copies && !letter.has_copy() {
             counters
@@ -188,6 +197,7 @@ fn count_letters(state: &CoordinatorState, written: &[Entry], wants_copies: bool
                 .fetch_add(1, Ordering::Relaxed);
         }
     }
+    part.record_events(state, events, state.monotonic_ms());
 }
 
 /// Finishes the records without letters, if the newest metadata confirm that the group has no topic for them.
@@ -212,6 +222,9 @@ async fn give_up(state: &Arc<CoordinatorState>, part: &Arc<SharePart>) -> Result
             .counters
             .letters_given_up
             .fetch_add(records, Ordering::Relaxed);
+        let mut events = Events::default();
+        events.discarded = i64::try_from(records).unwrap_or(i64::MAX);
+        part.record_events(state, events, state.monotonic_ms());
         let (group, partition) = (&part.key().group, part.partition());
         tracing::warn!(event = "dead_letters_given_up", %group, topic = %partition.topic, partition = partition.index, records, "dead letters were discarded, because their group no longer has a dead-letter topic");
     }

@@ -1,7 +1,8 @@
 //! Finds dead letters that no leader is writing.
 //!
 //! A leader loads a share-partition when a member fetches from it. After a change of the leader, a group without members would keep
-//! its letters unwritten. So each share coordinator reminds the leaders of the letters in its state.
+//! its letters unwritten. So each share coordinator reminds the leaders of the letters in its state. Groups without a configured
+//! dead-letter topic rely on the slower `monitor` instead, which loads every share-partition with unfinished records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use dlog_broker_cluster::plan::Author;
 use dlog_metadata::configs::topic::takes_dead_letters;
+use dlog_metadata::record::KEPT_JOBS_VERSION;
 use dlog_security::acl::{Operation, Resource};
 use dlog_security::{AccessMode, decide};
 use dlog_share::{Cause, Letters, Reading};
@@ -15,6 +17,9 @@ use crate::state::CoordinatorState;
 
 /// The most letters in one request.
 const MAX_LETTERS: usize = 1_000;
+
+/// The size limit of a batch with more than one letter.
+const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// The most bytes that one round decodes, besides its first batch.
 const MAX_DECODED_BYTES: usize = 16 << 20;
@@ -54,14 +59,15 @@ pub(super) fn next(
     let ranges = part.step(state, |core, _| {
         Vec::from_iter(core.letters().take(MAX_LETTERS))
     });
-    let (Some(target), Some(ranges)) = (settings.target_for(topic), ranges) else {
+    let target = settings.target_for(topic, part.partition().topic_id);
+    let (Some(target), Some(ranges)) = (target, ranges) else {
         return Ok(Vec::new());
     };
     let mut round = Round {
         part,
         originals: Originals::new(state, part, settings.is_committed_only),
         target: &target.topic,
-        copies: target.copies && may_read(state, target, topic),
+        copies: target.copies && may_copy(state, &target, topic),
         follows_paths: state
             .image()
             .topic(topic)
@@ -80,7 +86,7 @@ pub(super) fn next(
                 _ => return Ok(entries),
             };
             bytes += entry.letter.as_ref().map_or(0, Letter::size_bytes);
-            if bytes > max_bytes && !entries.is_empty() {
+            if bytes > max_bytes.min(MAX_BATCH_BYTES) && !entries.is_empty() {
                 return Ok(entries);
             }
             range.first = entry.last + 1;
@@ -90,15 +96,20 @@ pub(super) fn next(
     Ok(entries)
 }
 
-/// Whether the author of the letters may read a topic now.
-fn may_read(state: &CoordinatorState, target: &DeadLetterTarget, topic: &str) -> bool {
+/// Whether copies of a topic's records reveal nothing: the author of the dead-letter topic may read them, or all nodes apply the
+/// ACLs of the source to its automatic dead-letter topic.
+fn may_copy(state: &CoordinatorState, target: &DeadLetterTarget, topic: &str) -> bool {
     let (image, settings) = (state.image(), state.settings());
     let (security, on) = (image.security(), Resource::topic(topic));
+    let Some(Author(author)) = &target.author else {
+        return security.mode == AccessMode::Off
+            || image.readers_below(KEPT_JOBS_VERSION).is_empty();
+    };
     security.mode != AccessMode::On
         || decide(
             &security.acls,
             &settings.access,
-            &target.author.0,
+            author,
             Operation::Read,
             on,
         )
@@ -118,8 +129,10 @@ impl Round<'_> {
         let failure = Failure {
             group: &self.part.key().group,
             topic: &partition.topic,
+            topic_id: partition.topic_id,
             partition: partition.index,
             offset: first,
+            timestamp_ms: None,
             deliveries: range.deliveries,
             cause: range.cause,
             reason: reason.as_deref().filter(|_| range.cause == Cause::Rejected),
@@ -127,11 +140,10 @@ impl Round<'_> {
         // In a whole batch, gaps and markers also reach the delivery limit.
         let had_record = self.knows_records || range.cause != Cause::DeliveryLimit;
         let is_short = range.last - first < MAX_UNREAD_OFFSETS;
-        let original = if had_record && is_short && !self.copies && !self.follows_paths {
-            Some(Original::Unknown(first))
-        } else {
-            let read = self.originals.at(first);
-            read.map_err(|it| format!("offset {first} cannot be read: {}", it.error))?
+        let needs_record = !had_record || !is_short || self.copies || self.follows_paths;
+        let original = match self.originals.at(first) {
+            Ok(None) | Err(_) if !needs_record => Some(Original::Unknown(first)),
+            read => read.map_err(|it| format!("offset {first} cannot be read: {}", it.error))?,
         };
         let entry = |last: i64, letter| Entry {
             first,
@@ -141,6 +153,10 @@ impl Round<'_> {
         Ok(original.map(|original| match original {
             Original::Record(record) => {
                 let path = Vec::from_iter(self.follows_paths.then(|| path_of(&record))).concat();
+                let failure = Failure {
+                    timestamp_ms: Some(record.timestamp_ms),
+                    ..failure
+                };
                 let mut letter = Letter::new(failure, &path);
                 if self.copies {
                     letter.copy(record, self.max_bytes);
