@@ -244,3 +244,93 @@ fn the_history_applies_only_to_the_dead_letters_that_it_lists() {
     let expected = "offset 4 is not a history entry; --no-history";
     assert!(output.contains(expected), "{output}");
 }
+
+#[test]
+fn failed_jobs_of_a_group_without_settings_are_reported_and_return_to_a_recreated_topic() {
+    let site = Site::new(1);
+    site.feed("produce jobs", "1\n2\n");
+    site.run("consume jobs --share-group workers --from beginning -n 2 --acknowledge reject");
+    wait_for("the dead letters", || {
+        (site.cli.records_of("dlq.jobs.auto").ok()? == 2).then_some(())
+    })
+    .unwrap();
+    let why = wait_for("the report", || {
+        Some(site.run("group why workers")).filter(|it| it.contains("moved 2 records of jobs"))
+    })
+    .unwrap();
+    assert!(why.contains("dlq.jobs.auto, which has 2 records"), "{why}");
+
+    site.run("group config workers --set dlog.share.auto.dead.letters.enable=false");
+    site.feed("produce jobs", "3\n");
+    site.run("consume jobs --share-group workers -n 1 --acknowledge reject");
+    let why = site.run("group why workers");
+    assert!(why.contains("discarded 1 record of jobs"), "{why}");
+
+    site.run("topic delete jobs");
+    site.run("topic create jobs");
+    site.run("topic redrive dlq.jobs.auto --execute");
+    assert_eq!(site.numbers(), [1, 2]);
+}
+
+#[test]
+fn a_dead_letter_without_a_copy_never_sends_another_record() {
+    let site = Site::new(1);
+    site.run("group config workers --set errors.deadletterqueue.topic.name=dlq.jobs");
+    let produce = |value: &str, timestamp_ms: i64| {
+        let record = json!({"value": value, "timestamp_ms": timestamp_ms});
+        site.feed("produce jobs --input json", &format!("{record}\n"));
+    };
+    let recreate = || {
+        site.run("topic delete jobs");
+        site.run("topic create jobs");
+    };
+    produce("10", site.timestamp_ms);
+    site.run("consume jobs --share-group workers --from beginning -n 1 --acknowledge reject");
+    site.run("consume dlq.jobs --from beginning --follow -n 1");
+
+    recreate();
+    produce("9000", site.timestamp_ms);
+    let output = site.failed_redrive();
+    assert!(output.contains("jobs was recreated"), "{output}");
+    assert_eq!(site.numbers(), [9000]);
+
+    recreate();
+    produce("9000", site.timestamp_ms + 1);
+    let trusting = ["topic", "redrive", "dlq.jobs", "--trust-offsets"];
+    let output = site.cli.output(&trusting).unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let output = String::from_utf8(output.stdout).unwrap();
+    assert!(output.contains("contains a different record"), "{output}");
+
+    // A restored topic has a new id, and the same records.
+    recreate();
+    produce("10", site.timestamp_ms);
+    site.redrive("--trust-offsets --execute");
+    assert_eq!(site.numbers(), [10, 10]);
+}
+
+#[test]
+fn the_offset_in_a_dead_letter_of_an_earlier_release_is_used_only_on_request() {
+    let site = Site::new(1);
+    site.feed("produce jobs", "7\n");
+    let headers = json!({"__dlq.errors.topic": "jobs", "__dlq.errors.partition": "0", "__dlq.errors.offset": "0"});
+    let letter = json!({"value": null, "headers": headers});
+    site.feed("produce dlq.jobs --input json", &format!("{letter}\n"));
+    let output = site.failed_redrive();
+    assert!(output.contains("has no topic id"), "{output}");
+    assert_eq!(site.numbers(), [7]);
+    site.redrive("--trust-offsets --execute");
+    assert_eq!(site.numbers(), [7, 7]);
+}
+
+#[test]
+fn a_dead_letter_with_a_later_timestamp_does_not_end_the_time_range() {
+    let mut site = Site::new(1);
+    let until_ms = site.timestamp_ms + 1;
+    for (number, timestamp_ms) in [(0, until_ms), (1, until_ms - 1)] {
+        site.timestamp_ms = timestamp_ms;
+        site.add_letters(number..number + 1, 1);
+    }
+    site.redrive(&format!("--until @{until_ms} --execute"));
+    assert_eq!(site.numbers(), [1]);
+}

@@ -1,6 +1,8 @@
 //! Selects dead letters. Pure.
 
-use dlog_storage::record::{Header, Record};
+use std::ops::Range;
+
+use dlog_storage::record::Record;
 use memchr::memmem;
 
 use crate::source::Source;
@@ -14,6 +16,8 @@ pub struct Filter {
     pub source: Option<String>,
     /// Headers of the dead letter: a name, and text that the value contains.
     pub headers: Vec<(String, String)>,
+    /// The timestamps of the dead letter, in Unix ms.
+    pub times_ms: Option<Range<i64>>,
     /// The key of the record.
     pub key: Option<String>,
     /// Text that the value of the record contains.
@@ -22,15 +26,16 @@ pub struct Filter {
 
 impl Filter {
     /// Checks the conditions that do not need the original record.
-    pub(crate) fn matches_headers(&self, headers: &[Header], source: Option<&Source>) -> bool {
+    pub(crate) fn matches_letter(&self, letter: &Record, source: Option<&Source>) -> bool {
         let group = source.and_then(|it| it.queue.as_ref()).map(|it| &it.group);
         let has_header = |(name, text): &(String, String)| {
-            let mut named = headers.iter().filter(|it| it.key == name.as_bytes());
+            let mut named = letter.headers.iter().filter(|it| it.key == name.as_bytes());
             named.any(|it| contains(it.value.as_deref(), text))
         };
         (self.group.is_none() || self.group.as_ref() == group)
             && (self.source.is_none() || self.source.as_ref() == source.map(|it| &it.topic))
             && self.headers.iter().all(has_header)
+            && (self.times_ms.as_ref()).is_none_or(|it| it.contains(&letter.timestamp_ms))
     }
 
     /// Checks the conditions on the key and the value.

@@ -11,7 +11,7 @@ use dlog_storage::record::{Record, condition};
 use crate::claims::LetterId;
 use crate::history;
 use crate::reader::{Lookup, is_unknown_topic};
-use crate::source::{Source, is_failure_header};
+use crate::source::{QueueSource, Source, is_failure_header, is_queue_header};
 
 /// A dead letter must not be able to write to these, even if the user who redrives it can.
 const INTERNAL_TOPICS: [&str; 4] = [
@@ -73,6 +73,7 @@ impl From<ClientError> for JobError {
 pub(crate) struct JobBuilder {
     client: Client,
     originals: Lookup,
+    trusts_offsets: bool,
     /// By topic. `None` if the topic does not exist.
     partition_counts: HashMap<String, Option<i32>>,
     /// By share group.
@@ -80,9 +81,10 @@ pub(crate) struct JobBuilder {
 }
 
 impl JobBuilder {
-    pub(crate) fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client, trusts_offsets: bool) -> Self {
         Self {
             client,
+            trusts_offsets,
             originals: Lookup::committed(),
             partition_counts: HashMap::new(),
             delay_headers: HashMap::new(),
@@ -174,8 +176,9 @@ impl JobBuilder {
                 "the dead letter contains no copy of the record, and {reason}"
             ))
         };
-        let offset = source.queue.as_ref().and_then(|it| it.offset);
-        let (Some(partition), Some(offset)) = (source.partition, offset) else {
+        let queue = source.queue.as_ref();
+        let offset = queue.and_then(|it| it.offset);
+        let (Some(queue), Some(partition), Some(offset)) = (queue, source.partition, offset) else {
             return Err(no_copy("its headers specify no partition and offset"));
         };
         let mut original = None;
@@ -190,6 +193,11 @@ impl JobBuilder {
                 "the original in {topic} was deleted or is not committed"
             )));
         };
+        // Read after the record, in case the topic was recreated meanwhile.
+        let topic_id = self.client.topic(topic).await?.id.to_string();
+        if let Some(doubt) = doubt(queue, &topic_id, &original, self.trusts_offsets) {
+            return Err(no_copy(&format!("{topic} {doubt}")));
+        }
         if Source::of(&original.headers).is_some_and(|it| lacks_copy(&original, &it)) {
             return Err(no_copy(&format!(
                 "the original is also a dead letter without a copy; redrive {topic} instead"
@@ -211,7 +219,34 @@ impl JobBuilder {
     }
 }
 
-/// A share group writes only the headers, unless it is configured to copy the record.
+/// Why the record that was `found` at the offset of a dead letter may not be its original. The text follows the topic name.
+fn doubt(
+    letter: &QueueSource,
+    topic_id: &str,
+    found: &Record,
+    trusts_offsets: bool,
+) -> Option<&'static str> {
+    let has_other_time = letter
+        .timestamp_ms
+        .is_some_and(|ms| ms != found.timestamp_ms);
+    match letter.topic_id.as_deref() {
+        _ if has_other_time => Some("now contains a different record at its offset"),
+        _ if trusts_offsets => None,
+        Some(id) if id == topic_id => None,
+        Some(_) => Some(
+            "was recreated since; if it is a restored or mirrored copy, use dlog topic redrive --trust-offsets",
+        ),
+        None => Some(
+            "may have been recreated, because the dead letter has no topic id; if it was not, use dlog topic redrive --trust-offsets",
+        ),
+    }
+}
+
+/// A share group writes only its own headers, unless it copies the record. Copied headers come first.
 fn lacks_copy(letter: &Record, source: &Source) -> bool {
-    source.queue.is_some() && letter.key.is_none() && letter.value.is_none()
+    let has_copied_headers = letter
+        .headers
+        .first()
+        .is_some_and(|it| !is_queue_header(&it.key));
+    source.queue.is_some() && letter.key.is_none() && letter.value.is_none() && !has_copied_headers
 }

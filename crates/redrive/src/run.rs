@@ -32,6 +32,8 @@ pub struct Options {
     pub is_dry_run: bool,
     /// Whether to neither read nor write the history, so that dead letters are sent again.
     pub ignores_history: bool,
+    /// Whether to send the record at the offset of a dead letter without a copy, even if the topic id is missing or different.
+    pub trusts_offsets: bool,
 }
 
 /// A redrive of one dead-letter topic.
@@ -61,7 +63,7 @@ impl Redrive {
             history = Some(History::load(&client, topic).await?);
         }
         Ok(Self {
-            builder: JobBuilder::new(client.clone()),
+            builder: JobBuilder::new(client.clone(), options.trusts_offsets),
             client,
             topic: topic.to_owned(),
             options,
@@ -137,7 +139,7 @@ impl Redrive {
         if self.resumed.contains(&letter) {
             return Ok(());
         }
-        if !filter.matches_headers(&record.headers, source.as_ref()) {
+        if !filter.matches_letter(&record, source.as_ref()) {
             self.report.unmatched += 1;
             return Ok(());
         }

@@ -39,6 +39,10 @@ pub(crate) struct Source {
 pub(crate) struct QueueSource {
     pub(crate) group: String,
     pub(crate) offset: Option<i64>,
+    /// The id of the source topic. Kafka and releases before 0.5.0 write neither this nor the timestamp.
+    pub(crate) topic_id: Option<String>,
+    /// The timestamp of the original record.
+    pub(crate) timestamp_ms: Option<i64>,
     /// Whether the record's delay header was the cause.
     pub(crate) has_invalid_delay: bool,
 }
@@ -66,6 +70,8 @@ impl Source {
         let queue = (prefix == QUEUE_PREFIX).then(|| QueueSource {
             group: text("group").unwrap_or_default().to_owned(),
             offset: text("offset").and_then(|it| it.parse().ok().filter(|offset| *offset >= 0)),
+            topic_id: text("topic.id").map(str::to_owned),
+            timestamp_ms: text("timestamp").and_then(|it| it.parse().ok()),
             has_invalid_delay: text("message").is_some_and(|it| it.contains("delay header")),
         });
         Some(Self {
@@ -74,6 +80,11 @@ impl Source {
             queue,
         })
     }
+}
+
+/// Whether a share group has added this header to a dead letter.
+pub(crate) fn is_queue_header(name: &[u8]) -> bool {
+    name.starts_with(QUEUE_PREFIX.as_bytes())
 }
 
 fn is_topic_name(name: &str) -> bool {

@@ -53,6 +53,10 @@ pub(super) struct RedriveArgs {
     /// Neither read nor write the history topic. Dead letters that were already sent are sent again.
     #[arg(long)]
     no_history: bool,
+    /// For a dead letter without a copy, send the record at its offset even if the dead letter has no topic id or a different
+    /// one. Use this only if the source topic still has its original offsets.
+    #[arg(long)]
+    trust_offsets: bool,
     /// Send the records.
     #[arg(long)]
     execute: bool,
@@ -70,6 +74,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
             group: arguments.group,
             source: arguments.source,
             headers: arguments.headers,
+            times_ms: selected_times(arguments.from, arguments.until),
             key: arguments.key,
             value: arguments.contains,
         },
@@ -77,6 +82,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
             .map_or(Placement::Original, |hash| Placement::Key(hash.into())),
         is_dry_run: !execute,
         ignores_history: arguments.no_history,
+        trusts_offsets: arguments.trust_offsets,
     };
     let opened = Redrive::open(client, topic, options).await;
     let mut redrive = opened.map_err(|error| explain(error, true))?;
@@ -97,7 +103,18 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
         print(report, execute)?;
     }
     result?;
-    Ok(ExitCode::from(u8::from(execute && report.failed > 0)))
+    Ok(ExitCode::from(u8::from(report.failed > 0)))
+}
+
+/// Timestamps need not ascend, so each dead letter is compared with the times in `--from` and `--until`.
+fn selected_times(from: Position, until: Position) -> Option<Range<i64>> {
+    let time = |position| match position {
+        Position::Timestamp(ms) => Some(ms),
+        _ => None,
+    };
+    let (from, until) = (time(from), time(until));
+    from.or(until)?;
+    Some(from.unwrap_or(i64::MIN)..until.unwrap_or(i64::MAX))
 }
 
 /// The end is fixed before anything is sent, so that a job that fails again is not redriven in a loop.
@@ -116,7 +133,11 @@ async fn selected_offsets(
     let ends = at(Position::End).await?;
     connection::check_position(arguments.from, ends.values().copied(), true)?;
     connection::check_position(arguments.until, ends.values().copied(), false)?;
-    let (from, until) = (at(arguments.from).await?, at(arguments.until).await?);
+    let until = match arguments.until {
+        Position::Timestamp(_) => ends.clone(),
+        position => at(position).await?,
+    };
+    let from = at(arguments.from).await?;
     let range = |(partition, end): (i32, i64)| {
         let end = end.min(*until.get(&partition)?);
         Some((partition, *from.get(&partition)?..end))
