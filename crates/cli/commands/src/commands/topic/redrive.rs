@@ -9,12 +9,14 @@ use clap::Args;
 use dlog_cli_common::connection::{
     self, RemoteArgs, key_value, topic_partitions, with_partition_hint,
 };
+use dlog_cli_common::operator::check_permission;
 use dlog_cli_common::render;
 use dlog_cli_common::text::write_line;
 use dlog_cli_records::consume::position;
 use dlog_cli_records::produce::KeyHash;
 use dlog_client::{Client, Position};
 use dlog_redrive::{Error, Filter, Options, Placement, Redrive, Report};
+use dlog_security::acl::{Operation, Resource};
 use serde_json::json;
 
 /// Options of `dlog topic redrive`.
@@ -84,7 +86,7 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
         ignores_history: arguments.no_history,
         trusts_offsets: arguments.trust_offsets,
     };
-    let opened = Redrive::open(client, topic, options).await;
+    let opened = Redrive::open(client.clone(), topic, options).await;
     let mut redrive = opened.map_err(|error| explain(error, true))?;
     let sending = async {
         for (partition, offsets) in ranges {
@@ -94,6 +96,11 @@ pub(super) async fn run(remote: &RemoteArgs, arguments: RedriveArgs) -> Result<E
     };
     let result = sending.await.map_err(|error| explain(error, false));
     let report = redrive.report();
+    if !execute {
+        for source in report.sent.keys() {
+            check_permission(&client, Operation::Write, Resource::topic(source)).await?;
+        }
+    }
     if remote.json {
         let mut object = json!(report);
         object["topic"] = topic.as_str().into();
