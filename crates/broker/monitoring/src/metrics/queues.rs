@@ -131,7 +131,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, state: &BrokerState) -
         .filter(|it| it.membership.is_none());
     let ages = shared
         .take(MAX_GROUPS)
-        .map(|it| (GroupLabel::of(&it.group_id), age_s(it.since_ms(), now_ms)));
+        .map(|it| (GroupLabel::of(&it.group_id), age_s(it.oldest_ms(), now_ms)));
     let help = "Age of the oldest unfinished record, by its timestamp";
     encode::gauges(encoder, "queue_oldest_unfinished_seconds", help, ages)?;
     let help = "Memory used by decoded records";
