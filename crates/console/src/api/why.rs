@@ -51,6 +51,8 @@ struct QueueSummary {
     letter_topic_records: Option<Long>,
     /// All dead-letter topics of the group that the caller sees.
     letter_topics: Vec<LetterTopic>,
+    /// Whether the group discards its failed records. False without `DESCRIBE_CONFIGS` on the group.
+    discards: bool,
     /// A dead-letter topic that an older release has stored. It has no effect until it is set again.
     inactive_letter_topic: Option<String>,
     /// Empty without `DESCRIBE_CONFIGS` on the group.
@@ -139,7 +141,9 @@ pub(super) async fn read(caller: Caller, Params(group): Params<GroupId>) -> Resu
 
 fn summary(queue: Queue) -> QueueSummary {
     let settings = queue.settings.into_iter();
-    let letter_topics = queue.dead_letters.iter().map(|it| LetterTopic {
+    let automatic = queue.automatic_dead_letters.iter();
+    let all = queue.dead_letters.iter().chain(automatic);
+    let letter_topics = all.map(|it| LetterTopic {
         topic: it.topic.clone(),
         records: it.records.map(Long),
     });
@@ -165,6 +169,7 @@ fn summary(queue: Queue) -> QueueSummary {
         letter_topic,
         letter_topic_records: records.flatten().map(Long),
         letter_topics,
+        discards: queue.discards,
         inactive_letter_topic: queue.inactive_target,
         settings: settings
             .map(|(name, value)| QueueSetting { name, value })

@@ -115,6 +115,22 @@ test("the dead count leaves out other groups and redriven letters, and a plan wi
   await shows(page, "1 record sent to bills.");
 });
 
+test("a group without a dead-letter topic shows its automatic one, or that it discards jobs", async () => {
+  await run("group config plain --set share.auto.offset.reset=earliest");
+  await cluster.produce("plain", [{ value: "v" }]);
+  await run("consume plain --share-group plain --count 1 --acknowledge reject");
+  const page = await open(url("#/group?id=plain"));
+  await page.getByRole("link", { name: "1 dead letter in dlq.plain.auto" }).click();
+  await button(page, "Select all 1").click();
+  await button(page, "Send 1 to…").click();
+  await button(page, "Send").click();
+  await shows(page, "1 record sent to plain.");
+  await go(page, "#/group?id=plain");
+  await shows(page.locator("dl.facts"), "0 dead letters in dlq.plain.auto · 1 more sent back");
+  await run("group config plain --set dlog.share.auto.dead.letters.enable=false");
+  await shows(page, "Failed jobs are discarded");
+});
+
 test("a letter that cannot be written shows its error", async () => {
   await addQueue("stuck", []);
   await run("topic delete dlq.stuck");

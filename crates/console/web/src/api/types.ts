@@ -240,6 +240,7 @@ export interface LagCause {
 export interface QueueSummary {
   behind_key: Long;
   blocker?: BlockingRecord | null;
+  discards: boolean;
   inactive_letter_topic?: string | null;
   letter_topic?: string | null;
   letter_topic_records?: Long | null;

@@ -153,7 +153,7 @@ function Plots({ totals }: { totals: Overview }): JSX.Element {
         text={durationText}
       >
         {group ? <Lag of={group.lag} /> : <small>{totals.has_all_groups ? "no groups" : "unknown"}</small>}
-        {group?.lag && (totals.groups_unmeasured > 0 || !totals.has_all_groups) && <small> of the known lags</small>}
+        {group?.lag && (totals.groups_unmeasured > 0 || !totals.has_all_groups) && <small> · some are unknown</small>}
       </Plot>
     </div>
   );

@@ -45,13 +45,20 @@ function useBacklog(group: string, { topic, records }: LetterTopic): Polled<Redr
 
 function DeadLetters({ group, of }: { group: string; of: LetterTopic }): JSX.Element {
   const { data, failure } = useBacklog(group, of);
+  if (of.records == null) {
+    return (
+      <p class="dim">
+        Dead letters go to <Name of={of.topic} />, which is unavailable or does not exist yet.
+      </p>
+    );
+  }
   const backlog = failure ? undefined : data;
   const bound = backlog?.is_complete ? "" : "at least ";
   const count = backlog ? bound + counted(backlog.unsent, "dead letter") : of.records === "0" ? "0 dead letters" : "dead letters";
   const notes = [
     backlog && backlog.already_sent > 0 && `${bound}${whole(backlog.already_sent)} more sent back`,
     backlog && !backlog.is_complete && "only a part of the topic was counted",
-    !backlog && Number(of.records) > 0 && `at most ${whole(of.records ?? 0)}, counting other groups' and those sent back`,
+    !backlog && Number(of.records) > 0 && `at most ${whole(of.records)}, counting other groups' and those sent back`,
     failure?.message,
   ];
   return (
@@ -107,6 +114,11 @@ export function QueueRecords({ group, queue }: { group: string; queue: QueueSumm
         </dd>
         {queue.blocker && <Blocker record={queue.blocker} />}
       </dl>
+      {queue.discards && (
+        <p class="item">
+          <Flag>Failed jobs are discarded,</Flag> because the group has no dead-letter topic.
+        </p>
+      )}
       {queue.inactive_letter_topic != null && (
         <p class="item">
           <Flag>
