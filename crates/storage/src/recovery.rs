@@ -159,7 +159,7 @@ fn sort_files(
         .filter(
             |file| match file.name.rsplit_once('.').map(|(_, extension)| extension) {
                 Some("tmp" | "deleted" | "cleaned") => true,
-                Some("index" | "timeindex" | "txnindex") => {
+                Some("index" | "timeindex" | "txnindex" | "gapindex") => {
                     parse_base_offset(&file.name).is_some_and(|base| !bases.contains(&base))
                 }
                 Some("snapshot") => {
@@ -198,19 +198,22 @@ pub(crate) struct Scanned {
 }
 
 /// Scans a segment from `position` on, verifies checksums, and rebuilds the index and the state in
-/// `replay`. Offsets must be `contiguous` unless the log is compacted.
+/// `replay`. Offsets must be contiguous unless the segment begins before `holes_before`.
 pub(crate) fn scan(
     segment: &Segment,
-    contiguous: bool,
+    holes_before: i64,
     position: u64,
     next_offset: i64,
     index: IndexBuilder,
     replay: &mut Replay,
     epochs: &mut EpochCheck,
 ) -> Result<Scanned> {
+    let contiguous = segment.base_offset() >= holes_before;
     let file = segment.file()?;
     let len = file.len().context("measure", segment.path())?;
     page_cache::reconcile(&*file, position..len);
+    // Later entries may be those of batches that a truncation has removed.
+    segment.truncate_gaps(position);
     let mut walker = segment
         .walker_over(file, Depth::Checksum, position..len, next_offset)
         .contiguous(contiguous);
@@ -224,6 +227,12 @@ pub(crate) fn scan(
         match walker.step().context("read", segment.path())? {
             Step::Frame(frame) => {
                 scanned.index.add(&frame);
+                if let Some(header) = frame
+                    .batch
+                    .filter(|it| it.base_offset <= holes_before && !contiguous)
+                {
+                    segment.index_gap(frame.position, &header);
+                }
                 epochs.add(segment.base_offset(), &frame);
                 let aborted = replay
                     .take(segment.base_offset(), &mut walker, &frame)

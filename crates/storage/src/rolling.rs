@@ -10,7 +10,7 @@ pub(crate) struct ActiveFacts {
     pub(crate) format: Format,
     pub(crate) base_offset: i64,
     pub(crate) size_bytes: u64,
-    /// Entries of its offset index.
+    /// Entries of its largest index.
     pub(crate) index_entries: usize,
     /// When its first record was appended, Unix ms, if that is known.
     pub(crate) first_append_ms: Option<i64>,

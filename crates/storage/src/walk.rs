@@ -14,6 +14,7 @@ use crate::disk::DiskFile;
 use crate::index::MAX_RELATIVE_OFFSET;
 use crate::planted::{Fault, is_planted};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader, crc32c, v1};
+use crate::segment::GapCheck;
 use crate::system;
 
 /// How thoroughly frames are checked.
@@ -101,6 +102,7 @@ pub(crate) struct Walker {
     contiguous: bool,
     /// A gap of any length may end at or before this offset.
     holes_before: i64,
+    gaps: GapCheck,
     /// Whether `next_offset` is only a lower bound, because the walk starts behind frames that it has not read.
     has_skipped_frames: bool,
     /// The usual size of a read, if reads bypass the page cache.
@@ -130,6 +132,7 @@ impl Walker {
             next_offset,
             contiguous: false,
             holes_before: 0,
+            gaps: GapCheck::default(),
             has_skipped_frames: false,
             uncached_window: None,
             window,
@@ -147,6 +150,12 @@ impl Walker {
     /// Accepts gaps of any length up to this offset. See [`crate::index::is_indexable`].
     pub(crate) fn with_holes_before(mut self, offset: i64) -> Self {
         self.holes_before = offset;
+        self
+    }
+
+    /// Rejects batches that differ from the segment's gap index.
+    pub(crate) fn with_gap_check(mut self, gaps: GapCheck) -> Self {
+        self.gaps = gaps;
         self
     }
 
@@ -223,7 +232,8 @@ impl Walker {
             }
         };
         let len = header.total_bytes() as u64;
-        if let Some(reason) = self.implausible(&header, len, left) {
+        let reason = self.implausible(&header, len, left);
+        if let Some(reason) = reason.or_else(|| self.gaps.mismatch(self.position, &header)) {
             return Ok(Step::Bad { reason });
         }
         let frame = Frame {

@@ -14,6 +14,7 @@ mod damage;
 mod distant_offsets;
 mod follower_faults;
 mod follower_model;
+mod gap_index;
 mod history;
 mod integrity;
 mod late_records;

@@ -210,6 +210,12 @@ fn a_read_ends_before_any_flipped_bit() {
 fn a_base_offset_in_a_compacted_range_cannot_pass_its_neighbours() {
     let offsets = [1, 4, 5, 9];
     let (disk, log) = restarted(&offsets, 3, 4);
+    log.close().unwrap();
+    drop(log);
+    // Release 0.4.0 wrote no gap index.
+    disk.remove_file(&segment().with_extension("gapindex"))
+        .unwrap();
+    let log = open(&disk);
     let sound = disk.content(&segment()).unwrap();
     let batch_bytes = sound.len() / 4;
     assert_eq!(consume(&log, 1, ReadLimit::End), (sound.clone(), false));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::pass::GoOn;
 use crate::disk::{Disk, DiskFile, ExpectedUse, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
-use crate::index::{OFFSET_ENTRY_BYTES, SegmentIndex};
+use crate::index::{GapIndex, OFFSET_ENTRY_BYTES, SegmentIndex};
 use crate::record::BatchHeader;
 use crate::segment::IndexBuilder;
 use crate::walk::Frame;
@@ -37,6 +37,9 @@ pub(super) struct Output<'a> {
     size: u64,
     synced: u64,
     index: IndexBuilder,
+    gaps: GapIndex,
+    /// The offset at which the batches would end without gaps.
+    gapless_end: i64,
     /// Is called with the number of bytes written or read again.
     go_on: GoOn<'a>,
 }
@@ -68,6 +71,8 @@ impl<'a> Output<'a> {
             size: 0,
             synced: 0,
             index: IndexBuilder::new(base_offset, index_interval_bytes),
+            gaps: GapIndex::empty(base_offset),
+            gapless_end: base_offset,
             go_on,
         }
     }
@@ -135,6 +140,8 @@ impl<'a> Output<'a> {
             });
         }
         self.index.add(&frame);
+        self.gaps.add(frame.position, header);
+        self.gapless_end += header.next_offset() - header.base_offset;
         self.size += len;
         Ok(())
     }
@@ -203,18 +210,20 @@ impl<'a> Output<'a> {
     }
 
     /// Finishes the segment. It is on the disk, under its temporary name, when this returns. `None` when it
-    /// is equal to its source, and nothing was written.
-    pub(super) fn finish(mut self) -> Result<Option<Written>> {
-        if self.is_same() {
-            return Ok(None);
+    /// is equal to its source, and nothing was written. It has a gap index if any offset before `end` is missing.
+    pub(super) fn finish(mut self, end: i64) -> Result<(Option<Written>, Option<GapIndex>)> {
+        let mut written = None;
+        if !self.is_same() {
+            self.drain(1)?;
+            let file = self.open()?;
+            self.sync(&*file, self.size)?;
+            written = Some(Written {
+                file,
+                size: self.size,
+                index: self.index.finish(),
+            });
         }
-        self.drain(1)?;
-        let file = self.open()?;
-        self.sync(&*file, self.size)?;
-        Ok(Some(Written {
-            file,
-            size: self.size,
-            index: self.index.finish(),
-        }))
+        let has_gaps = self.size > 0 && self.gapless_end < end;
+        Ok((written, has_gaps.then_some(self.gaps)))
     }
 }

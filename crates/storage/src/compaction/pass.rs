@@ -23,6 +23,7 @@ use super::v1::Packer;
 use crate::config::Format;
 use crate::disk::{Disk, DiskFile, ExpectedUse, OpenMode};
 use crate::error::{IoContext, Result, StorageError};
+use crate::index::GapIndex;
 use crate::record::control::ControlType;
 use crate::record::{
     BatchHeader, DEFAULT_MAX_UNCOMPRESSED_BYTES, RecordError, RecordReader, Selection, v1,
@@ -63,6 +64,8 @@ pub(crate) struct Rewritten {
     pub(crate) count: usize,
     /// `None` when nothing was removed: the group is one segment, which stays.
     pub(crate) written: Option<Written>,
+    /// `None` when no offset is missing.
+    pub(crate) gaps: Option<GapIndex>,
 }
 
 /// The environment of a run.
@@ -147,11 +150,15 @@ impl Pass<'_> {
             count += 1;
             group_end = input.end;
         }
-        let written = out.finish()?;
+        let (written, gaps) = out.finish(group_end)?;
         if written.is_none() {
             report.bytes_unchanged += inputs[0].segment.size();
         }
-        Ok(Rewritten { count, written })
+        Ok(Rewritten {
+            count,
+            written,
+            gaps,
+        })
     }
 
     fn rewrite_into(

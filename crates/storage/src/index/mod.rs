@@ -17,11 +17,13 @@
 //! A time-index entry stores the last offset of the first batch that has its timestamp.
 
 mod aborted;
+mod gaps;
 mod memory;
 mod table;
 
 pub(crate) use aborted::facts_with;
 pub use aborted::{ABORTED_ENTRY_BYTES, AbortedTransaction};
+pub(crate) use gaps::GapIndex;
 pub(crate) use memory::min_interval_bytes;
 pub use memory::set_memory_budget;
 pub(crate) use table::EntryTable;
@@ -321,6 +323,7 @@ pub(crate) struct IndexPaths {
     pub(crate) offsets: std::path::PathBuf,
     pub(crate) times: std::path::PathBuf,
     pub(crate) aborted: std::path::PathBuf,
+    pub(crate) gaps: std::path::PathBuf,
 }
 
 impl IndexPaths {
@@ -329,6 +332,7 @@ impl IndexPaths {
             offsets: log.with_extension("index"),
             times: log.with_extension("timeindex"),
             aborted: log.with_extension("txnindex"),
+            gaps: log.with_extension("gapindex"),
         }
     }
 }

@@ -67,6 +67,13 @@ impl<const N: usize> EntryTable<N> {
         }
     }
 
+    /// Copies a mapped table, so that it can change. The copy ends at the first entry that cannot be read.
+    pub(crate) fn move_to_heap(&mut self) {
+        if matches!(self, Self::Mapped(_)) {
+            *self = Self::Heap((0..self.len()).map_while(|i| self.get(i)).collect());
+        }
+    }
+
     /// Adds an entry. Only a table on the heap can grow.
     pub(crate) fn push(&mut self, entry: [u8; N]) {
         debug_assert!(

@@ -21,7 +21,7 @@ use crate::compaction::{
 use crate::config::LogConfig;
 use crate::disk;
 use crate::error::{Result, StorageError};
-use crate::index::AbortedTransaction;
+use crate::index::{AbortedTransaction, GapIndex};
 use crate::segment::{NO_TIMESTAMP, Segment};
 
 /// How often a run that is throttled checks whether it has to stop.
@@ -371,10 +371,12 @@ impl<'a> Run<'a> {
         let mut after = before;
         if let Some(written) = rewritten.written {
             after = written.size;
-            if !self.swap_in(group, written, &aborted)? {
+            if !self.swap_in(group, written, rewritten.gaps, &aborted)? {
                 remove_unfinished();
                 return Err(Stop::Interrupted);
             }
+        } else if let Some(gaps) = rewritten.gaps {
+            self.restore_gap_index(&group[0], gaps);
         }
         report.segments_before += group.len();
         report.segments_after += 1;
@@ -389,6 +391,7 @@ impl<'a> Run<'a> {
         &self,
         old: &[Input],
         written: Written,
+        gaps: Option<GapIndex>,
         aborted: &[AbortedTransaction],
     ) -> Result<bool> {
         let mut checkpoint = self.log.durability.lock_checkpoint();
@@ -436,6 +439,7 @@ impl<'a> Run<'a> {
         );
         let new = Arc::new(new.with_holes_before(swap.end));
         new.set_aborted(aborted);
+        new.set_gaps(gaps.unwrap_or_else(|| GapIndex::empty(swap.base)));
         new.learn_times()?;
         let summary = new.summary();
         // Readers may go on using the old segments, so open their files now: their names are about to
@@ -466,6 +470,24 @@ impl<'a> Run<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// Gives an unchanged segment a gap index, if release 0.4.0 or a crash left it without one.
+    fn restore_gap_index(&self, input: &Input, gaps: GapIndex) {
+        let (_unchanged, segment) = (self.log.durability.lock_checkpoint(), &input.segment);
+        if self.log.context.check_open().is_err()
+            || !self.is_undisturbed(std::slice::from_ref(input))
+            || segment.has_gap_index()
+        {
+            return;
+        }
+        segment.set_gaps(gaps);
+        match segment.store_index() {
+            Ok(()) => segment.release_index(),
+            Err(error) => {
+                tracing::warn!(event = "log_upkeep_failed", %error, "a compacted segment's indexes stay in memory");
+            }
+        }
     }
 
     fn publish_in_place(&self, old: &[Input], new: Arc<Segment>, removes_tombstones: bool) {

@@ -30,8 +30,30 @@ impl LogCore {
         if holes_before > self.holes_before() || deleted_before > self.deleted_before() {
             self.note_holes(holes_before, deleted_before)?;
             self.allow_holes_in_segments();
+            if let Err(error) = self.index_last_batch(holes_before) {
+                tracing::warn!(event = "log_upkeep_failed", %error, "the gap index of a segment cannot be written");
+            }
         }
         Ok(())
+    }
+
+    /// Adds the last batch to the gap index, if a gap before `holes_before` may follow it. Recovery does not scan that batch again,
+    /// so the entry is written at once.
+    fn index_last_batch(&self, holes_before: i64) -> Result<()> {
+        let _unchanged = self.durability.lock_checkpoint();
+        let (active, end) = {
+            let writer = self.writer.lock();
+            (writer.active().clone(), writer.next_offset())
+        };
+        if !(active.base_offset() + 1..holes_before).contains(&end) {
+            return Ok(());
+        }
+        if let Some(frame) = active.find(end - 1)?
+            && let Some(header) = &frame.batch
+        {
+            active.index_gap(frame.position, header);
+        }
+        active.store_gaps()
     }
 
     /// Compaction removed tombstones or end markers before this offset. A replica that has records and ends before this offset

@@ -444,9 +444,10 @@ impl Recovery<'_> {
         // Compaction never reached behind the recovery point. A gap there is one that a follower took over from its
         // leader, and noted first; any other was made by the crash, and what follows it must go. The crash made none
         // before `holes_before`: see `Segments::sync_before_roll`.
-        let may_be_missing = |offset| match stored {
-            Some(stored) => offset < stored.holes_before,
-            None => self.config.cleanup.compact,
+        let holes_before = match stored {
+            Some(stored) => stored.holes_before,
+            None if self.config.cleanup.compact => i64::MAX,
+            None => 0,
         };
         let mut active = plan.scan_from;
         let mut epochs = EpochCheck::new(replay.epochs.latest().map(|it| it.epoch));
@@ -456,10 +457,9 @@ impl Recovery<'_> {
                 Some(index) => index,
                 None => IndexBuilder::new(segment.base_offset(), self.config.index_interval_bytes),
             };
-            let contiguous = !may_be_missing(segment.base_offset());
             let scanned = recovery::scan(
                 &segment,
-                contiguous,
+                holes_before,
                 position,
                 next_offset,
                 builder,
@@ -470,7 +470,7 @@ impl Recovery<'_> {
             let last = active + 1 == segments.len();
             let hole = segments.get(active + 1).is_some_and(|next| {
                 let (base, expected) = (next.base_offset(), scanned.next_offset);
-                base < expected || (base != expected && !may_be_missing(base - 1))
+                base < expected || (base != expected && base > holes_before)
             });
             if last || hole || scanned.damage.is_some() {
                 if stored.is_none() && !last {

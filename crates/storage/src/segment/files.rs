@@ -33,7 +33,9 @@ pub(crate) fn remove_segment_files(disk: &dyn Disk, log: &Path) -> Result<()> {
 /// Removes all index files of a segment.
 pub(crate) fn remove_all_indexes(disk: &dyn Disk, log: &Path) -> Result<()> {
     remove_index_files(disk, log)?;
-    remove_if_there(disk, &IndexPaths::of(log).aborted)
+    let index = IndexPaths::of(log);
+    remove_if_there(disk, &index.aborted)?;
+    remove_if_there(disk, &index.gaps)
 }
 
 /// Removes the offset and time indexes of a segment.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::RwLock;
 
 use super::aborted::Aborted;
+use super::gaps::LoadedGaps;
 use super::pace::IndexBuilder;
 use super::{NONE_STORED, Segment, remove_index_files};
 use crate::config::Format;
@@ -24,6 +25,8 @@ pub(super) struct Indexes {
     pub(super) index: RwLock<Option<SegmentIndex>>,
     /// The transactions that were aborted by markers in this segment.
     pub(super) aborted: RwLock<Aborted>,
+    /// `None` until first used.
+    pub(super) gaps: RwLock<Option<LoadedGaps>>,
     was_used: AtomicBool,
     /// Whether it is on the list of mapped indexes, from which some are unmapped when there are too many.
     is_counted: AtomicBool,
@@ -48,15 +51,18 @@ impl Reopenable for Indexes {
         if self.was_used.swap(false, Ordering::Relaxed) || self.is_pinned.load(Ordering::Acquire) {
             return false;
         }
-        let (Some(mut index), Some(mut aborted)) =
-            (self.index.try_write(), self.aborted.try_write())
-        else {
+        let (Some(mut index), Some(mut aborted), Some(mut gaps)) = (
+            self.index.try_write(),
+            self.aborted.try_write(),
+            self.gaps.try_write(),
+        ) else {
             return false;
         };
         if index.as_ref().is_some_and(SegmentIndex::is_mapped) {
             *index = None;
         }
         aborted.unmap();
+        gaps.take_if(|it| it.is_stored);
         self.is_counted.store(false, Ordering::Release);
         true
     }
@@ -91,6 +97,7 @@ impl Segment {
         if self.replaced.load(Ordering::Acquire) {
             return Ok(());
         }
+        self.store_gaps()?;
         if let Some(index) = self.indexes.index.read().as_ref() {
             let entries = index.entries();
             if self.stored_entries.load(Ordering::Acquire) == entries {
@@ -123,14 +130,16 @@ impl Segment {
         }
         if self.sealed.load(Ordering::Acquire) && self.format == Format::V2 {
             *self.indexes.index.write() = None;
+            self.indexes.gaps.write().take_if(|it| it.is_stored);
             self.release_aborted();
         }
     }
 
-    /// Number of offset-index entries.
+    /// Number of entries in the offset index or the gap index, whichever has more.
     pub(crate) fn index_len(&self) -> usize {
+        let gap_entries = self.gap_entries();
         let index = self.indexes.index.read();
-        index.as_ref().map_or(0, SegmentIndex::len)
+        index.as_ref().map_or(0, SegmentIndex::len).max(gap_entries)
     }
 
     /// Bytes of the index entries, when loaded.

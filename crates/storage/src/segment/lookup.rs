@@ -145,6 +145,7 @@ impl Segment {
             next_offset,
         )
         .with_holes_before(self.holes_before)
+        .with_gap_check(self.gap_check())
     }
 
     fn v1_offset_at(&self, position: u64) -> Result<i64> {

@@ -20,6 +20,7 @@ use crate::walk::Frame;
 mod aborted;
 mod buffer;
 mod files;
+mod gaps;
 mod handle;
 mod indexes;
 mod kept;
@@ -36,6 +37,7 @@ pub(crate) use files::{
     aborted_file_name, detect_segment_format, log_file_name, parse_base_offset, remove_all_indexes,
     remove_if_there, remove_index_files, remove_segment_files,
 };
+pub(crate) use gaps::GapCheck;
 pub(crate) use handle::FileSlot;
 use indexes::Indexes;
 
@@ -208,6 +210,7 @@ impl Segment {
         self.file()?;
         // If the file is damaged, a reader rebuilds the list from the log.
         self.load_aborted(false)?;
+        self.gap_check();
         self.with_index(|_| ())
     }
 
@@ -386,6 +389,7 @@ impl Segment {
     /// truncates the file.
     pub(crate) fn reopen_truncated(&self, index: SegmentIndex, position: u64) {
         self.size.store(position, Ordering::Release);
+        self.truncate_gaps(position);
         self.record_times.lock().truncate();
         self.reopen_for_append(index);
         self.note_stored(NONE_STORED);
@@ -394,6 +398,7 @@ impl Segment {
     /// Truncates the segment and its file to `position`; the next record gets `offset`. The caller syncs the file.
     pub(crate) fn truncate(&self, offset: i64, position: u64) -> Result<()> {
         let file = self.file()?;
+        self.truncate_gaps(position);
         let mut slot = self.indexes.index.write();
         if let Some(index) = slot.as_mut() {
             index.truncate(offset, position);

@@ -1,7 +1,7 @@
 //! Verifies the batches of a read before they leave the log.
 //!
 //! A checksum covers neither the base offset, the length nor the leader epoch of its batch. A wrong length makes the checksum
-//! fail, and the other two are compared with the neighbouring batches and the log's epochs.
+//! fail, and the other two are compared with the neighbouring batches, the gap index and the log's epochs.
 //!
 //! Invariants:
 //! - The scrubber also rejects every segment that fails here. Otherwise reads would keep failing without a repair.
@@ -16,7 +16,7 @@ use crate::disk::{DiskFile, read_exact_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::log::{LogCore, LogSlice, SliceBytes};
 use crate::record::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::segment::Segment;
+use crate::segment::{GapCheck, Segment};
 
 /// Bytes per read. They stay in the processor's cache until their checksum is computed.
 const WINDOW_BYTES: u64 = 64 << 10;
@@ -74,6 +74,7 @@ impl LogCore {
                 position,
                 next_offset: located.from,
                 epoch: None,
+                gaps: located.segment.gap_check(),
             };
             match verifier.run(last_offset) {
                 // A truncation is counted before it changes a file.
@@ -109,6 +110,7 @@ struct Verifier<'a> {
     next_offset: i64,
     /// The leader epoch of the last sound batch.
     epoch: Option<i32>,
+    gaps: GapCheck,
 }
 
 impl Verifier<'_> {
@@ -120,6 +122,9 @@ impl Verifier<'_> {
             let header = self.header_at(self.position)?;
             let batch_end = self.position + header.total_bytes() as u64;
             self.check_place(&header)?;
+            if let Some(reason) = self.gaps.mismatch(self.position, &header) {
+                return Err(self.damaged(reason));
+            }
             if batch_end > self.end {
                 break;
             }
@@ -189,7 +194,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks that a batch ends before the next one. After a gap, only that can reveal a base offset which is too high.
+    /// Checks that a batch ends before the next one. Without a gap index, only that can reveal a base offset which is too high.
     fn check_successor(&mut self, header: &BatchHeader, batch_end: u64) -> Result<()> {
         let mut following = self.located.end_offset;
         if batch_end + HEADER_BYTES <= self.located.visible_bytes {

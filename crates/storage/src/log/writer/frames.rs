@@ -64,7 +64,7 @@ impl WriterState {
                 if undo_point.is_some() || !self.buffer_group(parts.context, config, group) {
                     self.write_group(parts, config, group)?;
                 }
-                self.index_group(parts.context, config, group, now_ms);
+                self.index_group(parts, config, group, now_ms);
                 Ok(())
             });
             if let Err(error) = written {
@@ -255,12 +255,12 @@ impl WriterState {
     /// Gives stored frames their places and index entries, and adds them to the segment's size.
     fn index_group(
         &mut self,
-        context: &LogContext,
+        parts: WriteParts<'_>,
         config: &LogConfig,
         group: &[Outgoing],
         now_ms: i64,
     ) {
-        let active = &self.active;
+        let (active, holes_before) = (&self.active, parts.compacted.holes_before());
         let start = active.size();
         if let (Some(first), 0) = (group.first(), start) {
             active.note_first_append(now_ms, first.max_timestamp_ms);
@@ -281,12 +281,18 @@ impl WriterState {
             if offset.is_some() {
                 active.index_frame(offset, time);
             }
+            if active.base_offset() < holes_before
+                && frame.base_offset <= holes_before
+                && let Some(header) = &frame.header
+            {
+                active.index_gap(position, header);
+            }
             position += frame.len();
         }
         active.publish(position);
         self.bytes_since_checkpoint += position - start;
         if self.bytes_since_checkpoint >= config.checkpoint_bytes {
-            self.queue_checkpoint(context);
+            self.queue_checkpoint(parts.context);
         }
     }
 

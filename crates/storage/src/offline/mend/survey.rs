@@ -281,8 +281,12 @@ impl Surveyor<'_> {
     /// The next sound frame behind damage: position and offset. The checksum does not cover offsets, so one that is
     /// followed by lower offsets has a wrong one, and is lost.
     fn resume(&self, segment: &Segment, damage: u64, expected: i64) -> Result<Option<(u64, i64)>> {
-        let mut found: Option<Frame> = None;
+        let (mut found, mut gaps) = (None::<Frame>, segment.gap_check());
         self.sound_frames(segment, damage, expected, |_, frame| {
+            if (frame.batch.as_ref()).is_some_and(|it| gaps.mismatch(frame.position, it).is_some())
+            {
+                return Ok(true);
+            }
             let is_confirmed = found
                 .as_ref()
                 .is_some_and(|it| frame.base_offset > it.last_offset);
