@@ -118,11 +118,12 @@ impl Vote {
         votes.iter().any(|(_, other)| self.yields_to(other))
     }
 
-    /// Whether this log is longer than `other`, and is not known to diverge from it.
+    /// Whether this log is longer than `other`, and has the same epoch at its end, as far as it has a record there.
+    ///
+    /// A log whose records are all deleted has no epoch to compare, so a log that still has a record there may have diverged.
     fn extends(&self, other: &Self) -> bool {
         let at_its_end = self.epochs.iter().rfind(|(_, start)| *start < other.end);
-        let both = at_its_end.zip(other.last_epoch());
-        self.end > other.end && both.is_none_or(|((own, _), its)| *own == its)
+        self.end > other.end && at_its_end.is_none_or(|(own, _)| Some(*own) == other.last_epoch())
     }
 }
 

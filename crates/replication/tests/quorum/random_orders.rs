@@ -56,11 +56,7 @@ fn three_replicas_with_a_slow_node_switch_to_commits_by_quorum() {
         rule: CommitRule::All,
         min_insync_values: &[1, 2, 3],
         slow_node: Some(1),
-        budget: Budget {
-            // See `scripts::a_replica_outside_the_isr_can_refill_deleted_offsets`.
-            deletions: 0,
-            ..SOUND_DISKS
-        },
+        budget: SOUND_DISKS,
         ..THREE_REPLICAS
     });
 }

@@ -5,8 +5,8 @@ use dlog_replication::quorum::CommitRule;
 use super::THREE_REPLICAS;
 use super::explore::run;
 use super::world::Milestone::*;
+use super::world::Scenario;
 use super::world::Step::*;
-use super::world::{Scenario, Violation};
 
 /// The hand-over to node 2 holds back a commit. Node 3 joins at that time, which ends the hand-over.
 #[test]
@@ -92,10 +92,10 @@ fn a_reassignment_removes_the_leader_although_no_successor_was_running_at_its_st
     run(&scenario, &order, None).unwrap();
 }
 
-/// A known limit of elections in an ISR of one or two members. The emptied log of node 2 has no epoch, so the election cannot tell
-/// that the longer log of node 0 has diverged. Node 0 then serves an uncommitted record at a deleted offset.
+/// The emptied log of node 2 has no epoch that shows that the longer log of node 0 has diverged. As a leader, node 0 would serve an
+/// uncommitted record at a deleted offset.
 #[test]
-fn a_replica_outside_the_isr_can_refill_deleted_offsets() {
+fn a_replica_outside_the_isr_cannot_refill_deleted_offsets() {
     let scenario = Scenario {
         rule: CommitRule::All,
         min_insync_values: &[1],
@@ -111,8 +111,5 @@ fn a_replica_outside_the_isr_can_refill_deleted_offsets() {
         DeleteRecords(2),
         Kill(2),
     ];
-    assert_eq!(
-        run(&scenario, &order, None).err(),
-        Some(Violation::LostRecord)
-    );
+    run(&scenario, &order, None).unwrap();
 }
