@@ -83,12 +83,16 @@ fn upgraded(
     log.close().unwrap();
     drop(log);
     let path = Path::new(DIR).join("checkpoint");
-    let text = String::from_utf8(disk.content(&path).unwrap()).unwrap();
+    disk.set_content(&path, as_of_old_release(disk.content(&path).unwrap()));
+    open(disk, config)
+}
+
+fn as_of_old_release(checkpoint: Vec<u8>) -> Vec<u8> {
+    let text = String::from_utf8(checkpoint).unwrap();
     let is_old = |line: &&str| !line.starts_with("unchecked_before") && !line.starts_with("crc");
     let text: String = text.split_inclusive('\n').filter(is_old).collect();
     let crc = crc32c(text.as_bytes());
-    disk.set_content(&path, format!("{text}crc {crc:08x}\n").into_bytes());
-    open(disk, config)
+    format!("{text}crc {crc:08x}\n").into_bytes()
 }
 
 fn offset_at(log: &Log, time_ms: i64) -> Option<i64> {
@@ -159,6 +163,45 @@ fn a_segment_expires_with_its_youngest_record() {
             assert_eq!(log.log_start_offset(), log.log_end_offset());
         }
     }
+}
+
+#[test]
+fn a_tombstone_with_an_extreme_timestamp_does_not_stop_compaction() {
+    let mut config = config();
+    config.cleanup = CleanupPolicy {
+        delete: false,
+        compact: true,
+    };
+    let mut tombstone = BatchBuilder::new();
+    tombstone.push(i64::MIN, Some(b"a"), None, &[]).unwrap();
+    let later = (0..40).map(|_| batch(&[100], 100));
+    let batches = [tombstone.build().unwrap()].into_iter().chain(later);
+    let log = upgraded(&SimDisk::new(), config, batches);
+    let options = CompactionOptions::default();
+    log.compact(5_000, &options, &Unhurried).unwrap();
+    let records: Vec<_> = log.read(0).unwrap().map(Result::unwrap).collect();
+    assert!(records.len() < 20 && records[0].key.as_deref() == Some(b"a"));
+}
+
+#[test]
+fn damage_does_not_make_retention_trust_the_headers() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Log::open(directory.path(), config()).unwrap();
+    for (time_ms, header_ms) in [(100, 100), (200, 200), (i64::MAX / 2, -1)] {
+        log.append_batches(batch(&[time_ms], header_ms), LEADER)
+            .unwrap();
+    }
+    log.close().unwrap();
+    drop(log);
+    let path = directory.path().join("checkpoint");
+    std::fs::write(&path, as_of_old_release(std::fs::read(&path).unwrap())).unwrap();
+    let path = directory.path().join("00000000000000000000.log");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[2 * batch(&[100], 100).len() - 1] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    let log = Log::open(directory.path(), config()).unwrap();
+    log.apply_retention(6_000).unwrap();
+    assert_eq!(log.log_start_offset(), 0);
 }
 
 #[test]

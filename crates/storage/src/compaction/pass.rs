@@ -184,13 +184,19 @@ impl Pass<'_> {
                         Kept::Header => {
                             out.put(|made| write_empty(header, made).map_err(damaged))?
                         }
-                        // `move` ends the reader's lease before `put` waits for the throttle.
-                        Kept::Records(mut reader, selection, horizon_ms) => {
-                            out.put(move |made| {
-                                reader
-                                    .write_selected(&selection, horizon_ms, made)
-                                    .map_err(damaged)
-                            })?
+                        // The reader's memory lease must not last while `put` waits for the throttle.
+                        Kept::Records(mut records, selection, horizon_ms) => {
+                            let mut copied = 0;
+                            if out.is_same() {
+                                drop(records);
+                                copied = out.skip()?;
+                                records = Box::new(reader(header, bytes).map_err(damaged)?);
+                            }
+                            let write = move |made: &mut Vec<u8>| {
+                                let written = records.write_selected(&selection, horizon_ms, made);
+                                written.map_err(damaged)
+                            };
+                            copied + out.put(write)?
                         }
                     }
                 }

@@ -69,8 +69,9 @@ impl Ages {
         if is_complete {
             decoded_ms
         } else if self.damaged == Some(segment.base_offset()) {
-            // Damage must not stop retention for good.
-            decoded_ms.max(header_ms)
+            // Damage must not stop retention for good, but the headers may hide younger records.
+            let written_ms = segment.written_ms().unwrap_or(Some(self.now_ms));
+            decoded_ms.max(header_ms).max(written_ms)
         } else {
             // The rest may contain a record that has not expired.
             decoded_ms.max(config.kept_from_ms(self.now_ms))

@@ -60,7 +60,7 @@ impl RecordReader<'_> {
     /// ms) if one is given. An existing horizon is kept.
     ///
     /// # Errors
-    /// [`RecordError::Compress`], [`RecordError::TooLarge`]; [`RecordError::BadRecord`] for a timestamp that is too far from the horizon.
+    /// [`RecordError::Compress`], [`RecordError::TooLarge`].
     pub(crate) fn write_selected(
         &mut self,
         selection: &Selection,
@@ -128,8 +128,8 @@ impl RecordReader<'_> {
                 record_length(&mut rest).map_err(malformed)? + available - rest.len();
             if let Some(base_ms) = new_base_ms.filter(|_| is_kept) {
                 let timestamp_ms = parser.timestamp(&mut rest).map_err(malformed)?;
-                let delta = timestamp_ms.checked_sub(base_ms);
-                let delta = delta.ok_or_else(|| malformed(Flaw::Timestamp))?;
+                // Only a timestamp near `i64::MIN` saturates. Failing would stop compaction for good.
+                let delta = timestamp_ms.saturating_sub(base_ms);
                 let taken = stream.take(available - rest.len()).len();
                 left_bytes = left_bytes
                     .checked_sub(taken)
