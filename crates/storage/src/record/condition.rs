@@ -13,6 +13,9 @@ pub const NOT_ENABLED: &str = "but the topic has no dlog.append.condition";
 /// The end of the message with which releases up to 0.4.0 reject the form `TOPIC:OFFSET`.
 pub const ONLY_BARE_FORM: &str = "must be a decimal number as text, such as 42";
 
+/// Limit of a batch with the header, before compression. Its records are loaded whole to find the header's value.
+const MAX_BATCH_BYTES: usize = 64 << 20;
+
 /// The header for the first record of a batch.
 pub fn header(topic: &str, expected: i64) -> Header {
     with_value(format!("{topic}:{expected}"))
@@ -36,14 +39,19 @@ fn with_value(value: String) -> Header {
 /// that name none.
 ///
 /// # Errors
-/// [`RecordError::NotAllowed`] for a header that is malformed, repeated, on a later record, or names a topic without conditions; all
-/// errors of [`RecordReader`].
+/// [`RecordError::NotAllowed`] for a header that is malformed, repeated, on a later record, or names a topic without conditions, and
+/// if the reader has already read more than 64 MiB; all errors of [`RecordReader`].
 pub fn expected_offset(
     reader: &mut RecordReader<'_>,
     topic: &str,
     has_conditions: bool,
 ) -> Result<Option<i64>, RecordError> {
     let reject = |why: &str| RecordError::NotAllowed(format!("the header {EXPECTED_OFFSET} {why}"));
+    if reader.bytes_read() > MAX_BATCH_BYTES {
+        return Err(reject(
+            "is in a batch of more than 64 MiB before compression",
+        ));
+    }
     let mut expected = None;
     reader.rewind();
     for index in 0.. {
@@ -122,6 +130,18 @@ mod tests {
         let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
         expected_offset(&mut batch.reader(1 << 20).unwrap(), "t", has_conditions)
             .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_huge_record_with_the_header_is_not_loaded() {
+        let mut builder = BatchBuilder::new().compression(Compression::Snappy, None);
+        let value = vec![0; MAX_BATCH_BYTES];
+        builder.push(0, None, Some(&value), &[header(1)]).unwrap();
+        let batch = Batch::from_bytes(builder.build().unwrap()).unwrap();
+        let mut reader = batch.reader(2 * MAX_BATCH_BYTES).unwrap();
+        while reader.next_summary().unwrap().is_some() {}
+        let error = expected_offset(&mut reader, "other", false).unwrap_err();
+        assert!(error.to_string().contains("more than 64 MiB"), "{error}");
     }
 
     #[test]
