@@ -31,6 +31,14 @@ impl Partition {
         let log = self.log().ok().filter(|it| it.offline_reason().is_none())?;
         // Records that were copied again after a loss count only once they are flushed.
         let (end, mut epochs) = (safe_end(log), log.leader_epochs());
+        // After a crash, the stored epochs may still cover deleted records.
+        let log_start = log.log_start_offset();
+        if log_start < end
+            && let Some(first) = epochs.iter().rposition(|(_, start)| *start <= log_start)
+        {
+            epochs.drain(..first);
+            epochs[0].1 = log_start;
+        }
         epochs.retain(|(_, start)| *start < end);
         epochs.drain(..epochs.len().saturating_sub(MAX_EPOCHS));
         if is_planted(Fault::LongestLogWins) {
