@@ -210,7 +210,7 @@ fn encode_groups(
     encode::gauges(
         encoder,
         "group_lag_seconds",
-        "Age of the oldest unread record, by its timestamp",
+        "Age of the oldest unread record that is due, by its timestamp or its due time",
         groups
             .iter()
             .map(|one| (label(one), age_s(one.since_ms(), now_ms))),
