@@ -107,7 +107,7 @@ pub fn run(arguments: GroupArgs) -> Result<ExitCode> {
                 connection::each(&groups, delete, |what, group| done(&remote, what, group)).await?;
             }
             GroupCommand::ResetOffsets(arguments) => {
-                reset::run(&remote, &client, &arguments).await?
+                reset::run(&remote, &client, &arguments).await?;
             }
             GroupCommand::DeleteOffsets { group, topics } => {
                 let partitions = connection::resolve(&client, &topics).await?;
