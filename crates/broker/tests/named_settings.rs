@@ -146,7 +146,7 @@ async fn groups_have_settings_within_the_brokers_bounds() {
     );
 
     let configs = described(&mut client, group).await.unwrap();
-    assert_eq!(configs.len(), 28);
+    assert_eq!(configs.len(), 32);
     let of = |name: &str| configs.iter().find(|config| *config.name == *name).unwrap();
     let set = of(timeout);
     assert_eq!(
