@@ -234,10 +234,10 @@ fn doubt(
         _ if trusts_offsets => None,
         Some(id) if id == topic_id => None,
         Some(_) => Some(
-            "was recreated since; if it is a restored or mirrored copy, use dlog topic redrive --trust-offsets",
+            "was recreated since; if it is a restored or mirrored copy, redrive with --trust-offsets",
         ),
         None => Some(
-            "may have been recreated, because the dead letter has no topic id; if it was not, use dlog topic redrive --trust-offsets",
+            "may have been recreated, because the dead letter has no topic id; if it was not, redrive with --trust-offsets",
         ),
     }
 }
