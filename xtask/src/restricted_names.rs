@@ -94,6 +94,7 @@ const RULES: [Rule; 6] = [
             "mirror/src/lane.rs",
             "mirror/src/leader.rs",
             "hosting/src/repair/checksum.rs",
+            "monitoring/src/view/timeline.rs",
             "coordinators/src/share/load.rs",
             "coordinators/src/share/read.rs",
         ],
